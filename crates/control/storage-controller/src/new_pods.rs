@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use plan_core::World;
 use plan_core::identity::object_ref;
 use plan_core::objects::{namespace, uid};
+use plan_core::quota::tracker::EXCEEDED;
 use plan_core::world::to_value;
 use storage_plan::update::preparation::{self, Request};
 use storage_plan::volume_move::images::Prefetch;
@@ -85,7 +86,12 @@ async fn admit(cx: &Context, request: &Request) -> crate::Result<Pod> {
     match informers::send_json(&client, Method::POST, &path, &to_value(&pod)).await.map_err(Error::from) {
         Ok(admitted) => Pod::read(admitted.into()).map_err(|error| Error::Other(error.to_string())),
         // The quota still counts the old pod, which has the pull Secrets of the ServiceAccount.
-        Err(error) if error.to_string().contains("exceeded quota") => {
+        Err(error) if error.to_string().contains(EXCEEDED) => {
+            let exceeded =
+                preparation::exceeded_quota(&cx.informers.world(), &pod, &request.old_pod, cx.now());
+            if let Some(message) = exceeded {
+                return Err(Error::Other(message));
+            }
             let spec = pod.spec.get_or_insert_default();
             let inherited = request.old_pod.spec.as_ref().and_then(|old| old.image_pull_secrets.clone());
             spec.image_pull_secrets = spec.image_pull_secrets.take().or(inherited);

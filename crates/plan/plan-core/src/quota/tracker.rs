@@ -15,6 +15,9 @@ use super::scopes::{covers, scopes};
 use super::usage::{POD_OBJECT_COUNT, QuotaAmounts, QuotaItem, STORAGE_CLASS_INFIX, add, parse, subtract};
 use crate::objects::name;
 
+/// The start of the message for a request that exceeds a quota.
+pub const EXCEEDED: &str = "exceeded quota";
+
 /// A quota and its current usage.
 #[derive(Clone, Debug, Default)]
 pub struct QuotaTracker {
@@ -144,7 +147,7 @@ impl QuotaTracker {
         let [requested, used, limited] =
             [&delta, &used, &self.hard].map(|amounts| format_amounts(amounts, &exceeded));
         let quota = &self.quota;
-        Err(format!("exceeded quota: {quota}, requested: {requested}, used: {used}, limited: {limited}"))
+        Err(format!("{EXCEEDED}: {quota}, requested: {requested}, used: {used}, limited: {limited}"))
     }
 }
 

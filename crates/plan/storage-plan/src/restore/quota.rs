@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::Rejection;
 
-fn pods_and_claims(world: &World, namespace: &str) -> Vec<QuotaItem> {
+pub(crate) fn pods_and_claims(world: &World, namespace: &str) -> Vec<QuotaItem> {
     let pods = world.pods.in_namespace(namespace).map(|pod| QuotaItem::Pod(Arc::clone(pod)));
     pods.chain(world.claims.in_namespace(namespace).map(|claim| QuotaItem::Claim(Arc::clone(claim))))
         .collect()

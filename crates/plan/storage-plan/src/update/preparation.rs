@@ -5,11 +5,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{controller_ref, name, namespace};
 use plan_core::pods::node_name;
+use plan_core::quota::tracker::{EXCEEDED, QuotaTracker};
+use plan_core::quota::usage::{QuotaAmounts, QuotaItem};
 use plan_core::replacement::{PREPARED, Unprepared};
 use plan_core::scheduling::cluster::Cluster;
 use plan_core::scheduling::volumes::pod_claims;
@@ -17,6 +20,8 @@ use plan_core::scheduling::{SCHEDULER_NAME, priority};
 use plan_core::workload::Workload;
 use plan_core::{World, configuration, references, update_hold};
 use serde_json::{Value, json};
+
+use crate::restore::quota::pods_and_claims;
 
 /// An update that waits for the leader's check.
 #[derive(Clone)]
@@ -58,6 +63,18 @@ impl Request {
 pub fn status(obstacle: Option<&str>) -> Value {
     let status = if obstacle.is_some() { "False" } else { "True" };
     json!({"conditions": [{"type": PREPARED, "status": status, "message": obstacle}]})
+}
+
+/// Returns the message of a quota that `pod` would exceed even without `old_pod`.
+pub fn exceeded_quota(world: &World, pod: &Pod, old_pod: &Pod, now: Timestamp) -> Option<String> {
+    let ns = namespace(&old_pod.metadata);
+    let existing = pods_and_claims(world, ns);
+    let [new, old] = [pod, old_pod].map(|pod| QuotaItem::Pod(Arc::new(pod.clone())));
+    let mut refusals = world.resource_quotas.in_namespace(ns).filter_map(|quota| {
+        QuotaTracker::compute(quota, &existing).charge(&QuotaAmounts::new(), &new, Some(&old), now).err()
+    });
+    // A pod that the API server has refused lacks the defaults of LimitRanges, so missing requests prove nothing.
+    refusals.find(|message| message.starts_with(EXCEEDED))
 }
 
 /// Returns the node on which `pod` would start once `old_pod` has terminated.

@@ -114,6 +114,27 @@ fn old_pod_keeps_running_while_the_new_one_could_not_start() {
 }
 
 #[test]
+fn quota_must_admit_the_new_pod_in_place_of_the_old_one() {
+    let mut sim = running(&[], "ReadWriteOnce", false);
+    let metadata = json!({"name": "team", "namespace": "default"});
+    let spec = json!({"hard": {"requests.memory": "7Gi", "pods": "1"}});
+    sim.create_object(
+        json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": metadata, "spec": spec}),
+    );
+    for (memory, is_exceeded) in [("7Gi", false), ("7169Mi", true)] {
+        sim.edit("Deployment", "web", |deployment| {
+            let container = &mut deployment["spec"]["template"]["spec"]["containers"][0];
+            container["resources"]["requests"]["memory"] = memory.into();
+        });
+        sim.settle();
+        let request = Request::of(&preparation::awaited(&sim.world).next().unwrap()).unwrap();
+        let now = jiff::Timestamp::UNIX_EPOCH;
+        let exceeded = preparation::exceeded_quota(&sim.world, &request.new_pod(), &request.old_pod, now);
+        assert_eq!(exceeded.is_some(), is_exceeded, "{memory}: {exceeded:?}");
+    }
+}
+
+#[test]
 fn snapshot_is_taken_after_the_check_and_before_the_old_pod_stops() {
     let mut sim = running(&[], "ReadWriteOnce", false);
     protect(&mut sim);
