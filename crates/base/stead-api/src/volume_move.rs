@@ -41,6 +41,10 @@ pub struct VolumeMoveSpec {
     /// Whether a promotion uses a standby copy that fails its checksums.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_damage: bool,
+    /// The hazards despite which the volumes move. Without `DataOutsideVolumes`, the move fails before any change if a
+    /// pod would leave data outside PVCs on its node.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accept: Vec<String>,
 }
 
 /// The step that a move is in.

@@ -9,6 +9,7 @@ use plan_core::storage::inventory::pods_using_claim;
 use plan_core::storage::matching::volume_of;
 use serde_json::json;
 use storage_plan::placement::home;
+use storage_plan::restore::hazards::DATA_OUTSIDE_VOLUMES;
 use storage_plan::volume_move::VolumeMoveSpec;
 
 use crate::loss::Loss;
@@ -71,8 +72,14 @@ fn drain(world: &World, node: &str, leaves_volumes: bool, now: Timestamp) -> Wor
     for claim in claims.into_iter().rev() {
         let ns = namespace(&claim.metadata);
         let claim_name = name(&claim.metadata).to_owned();
-        let spec =
-            VolumeMoveSpec { claim_name, from_node: Some(node.to_owned()), ..VolumeMoveSpec::default() };
+        // The drain itself stops for this hazard.
+        let accept = vec![DATA_OUTSIDE_VOLUMES.to_owned()];
+        let spec = VolumeMoveSpec {
+            claim_name,
+            from_node: Some(node.to_owned()),
+            accept,
+            ..VolumeMoveSpec::default()
+        };
         let Some(started) = simulation.start_move(ns, &spec) else { continue };
         for moved in &started.status.volumes {
             simulation.relocate(&moved.volume, &started.status.target_node);

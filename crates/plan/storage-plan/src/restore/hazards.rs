@@ -17,6 +17,7 @@ pub use stead_api::change::{ChangePlan, Hazard};
 use super::check::Selected;
 use super::{Restore, RestoreSpec};
 use crate::failover::{promotes, replication_warning};
+use crate::volume_move::VolumeMoveSpec;
 pub use versions::{migrated_databases, other_version, outdated_objects, stop_if_chosen};
 
 /// Only some of the PVCs that must be consistent with each other get other data.
@@ -74,7 +75,7 @@ pub fn unaccepted(spec: &RestoreSpec, mut hazards: Vec<Hazard>) -> Vec<Hazard> {
     distinct
 }
 
-/// Returns the message of a Restore that fails because of these hazards, if there are any.
+/// Returns the message of a Restore or VolumeMove that fails because of these hazards, if there are any.
 pub fn refusal(hazards: &[Hazard]) -> Option<String> {
     let sentence =
         |hazard: &Hazard| format!("{} (to continue, add {} to spec.accept)", hazard.message, hazard.reason);
@@ -124,9 +125,12 @@ pub fn of_volumes(world: &World, restore: &Restore, source: &Selected<'_>) -> Ve
     hazards
 }
 
-/// Returns the hazards of moving a PVC's pods to another node.
-pub fn of_move(world: &World, namespace: &str, claim: &str) -> Vec<Hazard> {
-    let messages = pods_using_claim(world, namespace, claim).filter_map(inventory::move_warning);
+/// Returns the hazards of moving a PVC's pods to another node, except for those that the request accepts.
+pub fn of_move(world: &World, namespace: &str, spec: &VolumeMoveSpec) -> Vec<Hazard> {
+    if spec.accept.iter().any(|reason| reason == DATA_OUTSIDE_VOLUMES) {
+        return Vec::new();
+    }
+    let messages = pods_using_claim(world, namespace, &spec.claim_name).filter_map(inventory::move_warning);
     messages.map(|message| new(DATA_OUTSIDE_VOLUMES, message, "starts the pod without that data")).collect()
 }
 

@@ -26,6 +26,9 @@ pub enum MoveError {
     SourceDiskFailed(String),
     #[error("{0}")]
     Unsafe(crate::placement::Obstacle),
+    /// The refusal that names them.
+    #[error("{0}")]
+    Hazards(String),
     #[error("there is no node {0}")]
     NoNode(String),
     #[error("the pods cannot run on node {0}: {1}")]

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use plan_core::fencing::is_lost;
 use plan_core::identity::object_ref;
-use plan_core::objects::{name, namespace};
+use plan_core::objects::{annotation, name, namespace};
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::parameters::unsupported_reason;
 use plan_core::storage::provisioner::{self, PROVISIONER};
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::failover::stop;
 use crate::placement::{self, home};
-use crate::restore::is_ephemeral_claim;
+use crate::restore::{hazards, is_ephemeral_claim};
 use crate::standby;
 
 /// Returns the first step of a move.
@@ -58,6 +58,9 @@ pub(super) fn start(
         return Err(MoveError::SourceDown { claim: claim.clone(), node: source_node.clone(), is_lost });
     }
     check_source_disks(world, &volumes)?;
+    if target != source {
+        check_hazards(world, current)?;
+    }
     let node = check_pods(world, unit, target)?;
     target_volumes(world, current, &volumes, node)
         .and_then(|volumes| check_disks(world, &volumes, node))
@@ -69,6 +72,15 @@ pub(super) fn start(
     });
     plan.actions.splice(..0, returns::before_move(world, current, unit));
     Ok(Step::Write(plan))
+}
+
+/// Refuses the hazards that the request does not accept. A drain has passed its own gate, for the return too.
+fn check_hazards(world: &World, current: &VolumeMove) -> Result<(), MoveError> {
+    if annotation(&current.metadata, returns::RETURN_TO).is_some() {
+        return Ok(());
+    }
+    let found = hazards::of_move(world, namespace(&current.metadata), &current.spec);
+    hazards::refusal(&found).map_or(Ok(()), |message| Err(MoveError::Hazards(message)))
 }
 
 /// Checks that no volume needs a failed disk, from which nothing is synced, and on which no handoff can be recorded.

@@ -124,6 +124,24 @@ fn volumes_of_a_workload_without_pods_move_together() {
 }
 
 #[test]
+fn data_outside_pvcs_stops_a_move_unless_it_or_its_drain_has_accepted_that() {
+    let lost =
+        json!({"type": plan_core::inventory::UNMOUNTED_DATA, "status": "True", "message": "/var/lib/db"});
+    for (request, is_refused) in [
+        (json!({}), true),
+        (json!({"spec": {"accept": ["DataOutsideVolumes"]}}), false),
+        (json!({"metadata": {"annotations": {super::returns::RETURN_TO: "a"}}}), false),
+    ] {
+        let mut cluster = Cluster::new(&["x"]);
+        cluster.put("Pod", "db", template(&["x"]));
+        cluster.put("Pod", "db", json!({"spec": {"nodeName": "a"}, "status": {"conditions": [lost]}}));
+        cluster.put("VolumeMove", "m", request);
+        let message = cluster.drain().message;
+        assert_eq!(message.contains("add DataOutsideVolumes to spec.accept"), is_refused, "{message}");
+    }
+}
+
+#[test]
 fn target_suits_the_next_pod_of_a_cron_job() {
     let mut cluster = Cluster::new(&["x"]);
     let mut job = cron_job(&["x"]);

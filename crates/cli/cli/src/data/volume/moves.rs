@@ -73,14 +73,14 @@ pub(super) async fn run_move(session: &Session, args: &MoveArgs) -> Result<()> {
     if args.cancel {
         return cancel(session, &args.claim).await;
     }
+    let MoveArgs { claim: claim_name, to: to_node, class: storage_class_name, accept, .. } = args.clone();
+    let spec =
+        VolumeMoveSpec { claim_name, to_node, storage_class_name, accept, ..VolumeMoveSpec::default() };
     let mut plan = ChangePlan::default();
     if args.to.is_some() {
-        plan.hazards = hazards::of_move(&session.world(&["Pod"]).await?, &session.namespace, &args.claim);
-        plan.hazards.retain(|hazard| !args.accept.contains(&hazard.reason));
+        plan.hazards = hazards::of_move(&session.world(&["Pod"]).await?, &session.namespace, &spec);
     }
     gate(&session.out, &plan, Consent::Given)?;
-    let MoveArgs { claim: claim_name, to: to_node, class: storage_class_name, .. } = args.clone();
-    let spec = VolumeMoveSpec { claim_name, to_node, storage_class_name, ..VolumeMoveSpec::default() };
     let status = submit(session, &spec).await?.status;
     let node = &status.target_node;
     for moved in &status.volumes {
@@ -178,9 +178,16 @@ async fn promote_unless(session: &Session, args: &PromoteArgs, newer: Option<Haz
             )
         }
     };
+    let spec = VolumeMoveSpec {
+        claim_name: claim.clone(),
+        promote: true,
+        to_node: args.to.clone(),
+        accept_damage: args.accept_damage,
+        ..VolumeMoveSpec::default()
+    };
     let world = session.world(&["Pod", "StatefulSet"]).await?;
     // That data is lost with its node, whether or not the copy is promoted.
-    for lost in hazards::of_move(&world, namespace, claim) {
+    for lost in hazards::of_move(&world, namespace, &spec) {
         writeln!(session.err, "warning: {}", lost.message);
     }
     let mut plan = ChangePlan::default();
@@ -190,13 +197,6 @@ async fn promote_unless(session: &Session, args: &PromoteArgs, newer: Option<Haz
     plan.hazards.extend(found.filter(|hazard| !args.accept.contains(&hazard.reason)));
     writeln!(session.out, "this continues with standby copies:");
     gate(&session.out, &plan, Consent::from_yes(args.yes))?;
-    let spec = VolumeMoveSpec {
-        claim_name: claim.clone(),
-        promote: true,
-        to_node: args.to.clone(),
-        accept_damage: args.accept_damage,
-        ..VolumeMoveSpec::default()
-    };
     let status = submit(session, &spec).await?.status;
     for moved in status.volumes {
         let claim = moved.claim;

@@ -62,17 +62,15 @@ fn one_replica_is_restored_or_promoted_freely_only_if_it_is_a_shard() {
 }
 
 #[test]
-fn data_in_a_container_stops_a_restore_and_a_move() {
+fn data_in_a_container_stops_a_restore() {
     let mut cluster = Cluster::new(&["data"]);
     let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
     cluster.put("Pod", "db", json!({"spec": {"containers": [], "nodeName": "a", "volumes": volumes}}));
     assert!(reasons(&cluster, &json!({}), &["data"]).is_empty());
-    assert!(of_move(&cluster.world(), "ns", "data").is_empty());
 
     let condition = json!({"type": inventory::UNMOUNTED_DATA, "status": "True", "message": "/var/lib/db"});
     cluster.put("Pod", "db", json!({"status": {"conditions": [condition]}}));
     assert_eq!(reasons(&cluster, &json!({}), &["data"]), [DATA_OUTSIDE_VOLUMES]);
-    assert_eq!(of_move(&cluster.world(), "ns", "data")[0].reason, DATA_OUTSIDE_VOLUMES);
 }
 
 fn running(image: &str) -> Value {
