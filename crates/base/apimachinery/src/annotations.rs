@@ -116,6 +116,8 @@ pub const TEMPLATE: &str = "stead.dev/template";
 pub const DATABASE_ID: &str = "stead.dev/database-id";
 /// On a generated database's Secret: the fingerprints of its replaced passwords and user names, the latest first.
 pub const FORMER_PASSWORDS: &str = "stead.dev/former-passwords";
+/// The path that a `local` or `hostPath` PV had before a disaster recovery put its data into the data directory.
+pub const FORMER_PATH: &str = "stead.dev/former-path";
 /// The label of a namespace that overrides the PriorityClasses of its new pods.
 pub const POD_PRIORITY: &str = "stead.dev/pod-priority";
 /// The value of [`POD_PRIORITY`] with which pods keep their priority, but preempt no others.

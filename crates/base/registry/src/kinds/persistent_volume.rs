@@ -1,5 +1,6 @@
 //! `v1` PersistentVolume.
 
+use apimachinery::annotations::FORMER_PATH;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
 use apimachinery::names;
@@ -91,6 +92,19 @@ impl Strategy for Rules {
     fn prepare_for_create(&self, volume: &mut Value) {
         add_finalizer(volume, PROTECTION_FINALIZER);
         set(volume, "status", json!({"phase": "Pending"}));
+    }
+
+    /// Lets the original manifest of a recovered PV apply, without taking the PV from its data.
+    fn prepare_for_update(&self, new: &mut Value, old: &Value) {
+        let Some(former) = old["metadata"]["annotations"][FORMER_PATH].as_str() else { return };
+        if ["hostPath", "local"].iter().all(|source| new["spec"][source]["path"] != former) {
+            return;
+        }
+        let Some(spec) = object(new, "spec") else { return };
+        spec.remove("hostPath");
+        for field in ["local", "nodeAffinity"] {
+            spec.insert(field.to_owned(), old["spec"][field].clone());
+        }
     }
 
     fn validate(&self, volume: &Value) -> Vec<FieldError> {

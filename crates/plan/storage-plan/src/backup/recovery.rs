@@ -98,6 +98,7 @@ impl Recovery {
     ///
     /// Returns a message if the choice of nodes does not fit the backup.
     pub fn plan(&self, mut objects: Vec<Value>) -> Result<Recovered, String> {
+        host_data::record_paths(&mut objects, &self.volumes);
         csi::localize(&mut objects, &self.volumes);
         host_data::mark_unrestored(&mut objects);
         // A witness has nothing to restore, and belongs to the old control plane.

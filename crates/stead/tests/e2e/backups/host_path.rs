@@ -12,6 +12,12 @@ use crate::harness::{Hosts, Stead, until};
 
 /// Starts a StatefulSet whose PVC is on a `hostPath` PV without a node affinity, as in the tutorials.
 fn start_set(stead: &Stead, name: &str, path: &Path) {
+    stead.apply(&manifest(name, path));
+    stead.wait_for_pod_ready(&format!("{name}-0"));
+    wait_for_data_node(stead, name, "b");
+}
+
+fn manifest(name: &str, path: &Path) -> String {
     let modes = ["ReadWriteOnce"];
     let size = json!({"storage": "1Mi"});
     let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
@@ -24,9 +30,7 @@ fn start_set(stead: &Stead, name: &str, path: &Path) {
     let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name},
         "spec": {"selector": {"matchLabels": labels}, "volumeClaimTemplates": [claim], "template": {
             "metadata": {"labels": labels}, "spec": {"terminationGracePeriodSeconds": 0, "containers": [container]}}}});
-    stead.apply(&format!("{volume}\n---\n{set}"));
-    stead.wait_for_pod_ready(&format!("{name}-0"));
-    wait_for_data_node(stead, name, "b");
+    format!("{volume}\n---\n{set}")
 }
 
 fn wait_for_data_node(stead: &Stead, volume: &str, node: &str) {
@@ -94,6 +98,9 @@ fn host_path_data_returns_or_its_pod_waits() {
 
     fs::remove_dir_all(&dir).and_then(|()| fs::remove_file(offsite.path("link"))).expect("removed");
     stead.prepare_and_start(&restore);
+    stead.wait_for_pod_ready("db-0");
+    stead.apply(&manifest("db", &dir));
+    stead.run("delete pod db-0");
     stead.wait_for_pod_ready("db-0");
     assert_eq!(stead.shell("db-0", "cat /data/row"), "precious\n");
     let why = wait_for_why(&stead, "sts/linked", "is missing on node a");

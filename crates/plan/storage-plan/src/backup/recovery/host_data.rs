@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::annotations::FORMER_PATH;
 use apimachinery::meta::ObjectExt;
 use apimachinery::value::text;
 use plan_core::host_path::{DATA_NODE, UNRESTORED};
@@ -57,6 +58,17 @@ impl HostVolume {
                 "pods use the backup's data, and the directories stay as they are",
             );
         (!surviving.is_empty()).then_some(hazard)
+    }
+}
+
+/// Records the paths of the PVs whose data moves into the data directory, so that their manifests still apply.
+pub(super) fn record_paths(objects: &mut [Value], restored: &BTreeMap<String, String>) {
+    let volumes = HostVolume::all(objects);
+    for object in objects.iter_mut().filter(|object| is_core(object, "PersistentVolume")) {
+        let found = volumes.iter().find(|volume| volume.name == object.name());
+        if let Some(volume) = found.filter(|volume| restored.contains_key(&volume.name)) {
+            object["metadata"]["annotations"][FORMER_PATH] = volume.path.as_str().into();
+        }
     }
 }
 
