@@ -43,6 +43,7 @@ impl Job {
                 && newest.from.iter().all(|name| !state.has_name(name))
             {
                 hazards.extend(choice::newer_if_named(subject, &self.request_of(&[]), state));
+                hazards.extend(choice::unread_backup(&self.cx.informers.world(), subject, state));
             }
             let result = decision.chosen.as_ref().map_or_else(ToString::to_string, ToString::to_string);
             tracing::info!(

@@ -179,6 +179,7 @@ impl Job {
             permissions.insert(("update", self.resource(object)?));
             if !self.restore.is_copy() {
                 reverted.push(id(object));
+                hazards.extend(outcome.hazard);
             } else if !accounts::is_default(object) {
                 return Err(Rejection::ObjectExists {
                     namespace: self.namespace.clone(),

@@ -40,6 +40,7 @@ impl Job {
                     }
                 }
                 source.warnings.extend(saved.warnings);
+                add_conflicts(&mut source, saved.conflicts, !self.restore.is_copy());
             } else {
                 check_kept_templates(&self.cx.informers.world(), &self.restore, &snapshot, &mut source);
             }
@@ -143,6 +144,7 @@ impl Job {
                 }
             };
             source.warnings.extend(saved.warnings);
+            add_conflicts(source, saved.conflicts, may_revert && !self.restore.is_copy());
             let world = self.cx.informers.world();
             for object in &saved.objects {
                 let is_selected = source.objects.iter().any(|known| id(known) == id(object));
@@ -210,6 +212,10 @@ impl Job {
         for object in saved.objects.iter_mut().chain(&mut saved.claims) {
             object["metadata"]["namespace"] = ns.into();
         }
+        if snapshot.spec.before_update {
+            // They name the configuration that the snapshot lacks.
+            saved.conflicts.append(&mut saved.warnings);
+        }
         self.pin_images(&mut saved, snapshot.spec.before_update).await?;
         if !snapshot.spec.before_update {
             let is_reverting = self.restore.is_copy() || !self.current().status.reverted.is_empty();
@@ -250,7 +256,7 @@ impl Job {
                 Err(_) => {
                     let tag = &image.image;
                     saved
-                        .warnings
+                        .conflicts
                         .push(format!("{tag} is no longer the image that wrote the snapshot's data"));
                     continue;
                 }
@@ -263,6 +269,15 @@ impl Job {
     }
 }
 
+/// Only a restore that reverts the workload in place promises the version that wrote the data.
+fn add_conflicts(source: &mut Source, conflicts: Vec<String>, is_reverting: bool) {
+    if is_reverting {
+        source.hazards.extend(conflicts.into_iter().map(hazards::not_reverted));
+    } else {
+        source.warnings.extend(conflicts);
+    }
+}
+
 /// Reads the Secret of a snapshot.
 fn read(world: &World, namespace: &str, snapshot: &GroupSnapshot) -> Result<SavedObjects, Rejection> {
     let workload = Workload::find(world, namespace, snapshot.workload());
@@ -272,7 +287,7 @@ fn read(world: &World, namespace: &str, snapshot: &GroupSnapshot) -> Result<Save
             active.and_then(|active| active.metadata.creation_timestamp.as_ref()).map(|time| time.0);
         let mut saved = SavedObjects::default();
         if updated > snapshot.taken_at() {
-            saved.warnings.push(format!(
+            saved.conflicts.push(format!(
                 "{} was updated after the snapshot, which does not record its revision: the current template stays",
                 snapshot.workload()
             ));
@@ -309,7 +324,7 @@ fn complete_workloads(world: &World, namespace: &str, saved: &mut SavedObjects, 
 fn check_kept_templates(world: &World, restore: &Restore, snapshot: &GroupSnapshot, source: &mut Source) {
     let namespace = restore.source_namespace();
     let saved = read(world, namespace, snapshot).unwrap_or_default();
-    source.warnings.extend(saved.warnings);
+    source.warnings.extend([saved.warnings, saved.conflicts].concat());
     let command = format!(
         "stead restore {} --from {} -n {namespace}",
         snapshot.workload().argument(),

@@ -6,6 +6,7 @@ mod retained;
 mod tests;
 mod versions;
 
+use k8s_openapi::api::core::v1::Pod;
 use plan_core::World;
 use plan_core::inventory::{self, Storage};
 use plan_core::objects::name;
@@ -18,12 +19,16 @@ use super::check::Selected;
 use super::{Restore, RestoreSpec};
 use crate::failover::{promotes, replication_warning};
 use crate::volume_move::VolumeMoveSpec;
-pub use versions::{migrated_databases, other_version, outdated_objects, stop_if_chosen};
+pub use versions::{
+    kept_resource, migrated_databases, not_reverted, other_version, outdated_objects, stop_if_chosen,
+};
 
 /// Only some of the PVCs that must be consistent with each other get other data.
 pub const PARTIAL_GROUP: &str = "PartialGroup";
 /// Another workload loses its own data, because it shares a PVC with the selected one.
 pub const OTHER_WORKLOAD: &str = "OtherWorkload";
+/// Another workload gets the old values of a Secret or ConfigMap that it shares with the selected one.
+pub const SHARED_OBJECT: &str = "SharedObject";
 /// A member of the group cannot be stopped.
 pub const RUNNING_MEMBER: &str = "RunningMember";
 /// The data is started with another version than the one that wrote it.
@@ -41,8 +46,9 @@ pub const EXTERNAL_MANAGER: &str = "ExternalManager";
 
 /// The hazards that a takeover accepts. It continues from a backup that is newer than the data, so it has no
 /// alternative.
-pub const OF_TAKEOVER: [&str; 6] = [
+pub const OF_TAKEOVER: [&str; 7] = [
     PARTIAL_GROUP,
+    SHARED_OBJECT,
     OTHER_WORKLOAD,
     RUNNING_MEMBER,
     MIGRATED_DATABASE,
@@ -109,20 +115,20 @@ pub fn of_volumes(world: &World, restore: &Restore, source: &Selected<'_>) -> Ve
     }
     let mut hazards = groups::partial(world, restore, source);
     hazards.extend(retained::passed_over(world, restore.source_namespace(), source));
-    for pod in
-        source.claims.iter().flat_map(|claim| pods_using_claim(world, restore.source_namespace(), claim))
-    {
-        let paths = inventory::of_pod(pod);
-        let list = inventory::list(paths.iter().filter(|path| path.storage == Storage::Container));
-        if !list.is_empty() {
-            let pod = name(&pod.metadata);
-            let message = format!(
-                "pod/{pod} has data that no copy has and no undo returns: {list}; save it with `stead cp`"
-            );
-            hazards.push(new(DATA_OUTSIDE_VOLUMES, message, "deletes that data"));
-        }
-    }
+    let pods =
+        source.claims.iter().flat_map(|claim| pods_using_claim(world, restore.source_namespace(), claim));
+    hazards.extend(pods.filter_map(of_restart));
     hazards
+}
+
+/// Returns the hazard of restarting a pod that has data in its containers.
+pub fn of_restart(pod: &Pod) -> Option<Hazard> {
+    let paths = inventory::of_pod(pod);
+    let list = inventory::list(paths.iter().filter(|path| path.storage == Storage::Container));
+    let pod = name(&pod.metadata);
+    let message =
+        format!("pod/{pod} has data that no copy has and no undo returns: {list}; save it with `stead cp`");
+    (!list.is_empty()).then(|| new(DATA_OUTSIDE_VOLUMES, message, "deletes that data"))
 }
 
 /// Returns the hazards of moving a PVC's pods to another node, except for those that the request accepts.

@@ -276,8 +276,9 @@ fn a_shared_object_keeps_the_keys_of_other_workloads() {
             outcome.reverted.unwrap()["data"],
             json!({"own": "old", "both": "old", "changed": "new", "added": "new"})
         );
-        assert!(outcome.warnings[1].ends_with("shared with statefulset/web: both"));
-        assert!(outcome.warnings[2].ends_with("added later: unused"));
+        assert!(outcome.hazard.unwrap().message.ends_with("shared with statefulset/web: both"));
+        assert!(outcome.warnings[1].ends_with("added later: unused"));
+        assert_eq!(revert(&sets[..]).hazard, None);
         assert_eq!(revert(&sets[..]).reverted.as_ref(), Some(&saved));
     }
 }

@@ -15,6 +15,7 @@ use super::Restore;
 use super::adapt::{CLAIM, is_built_in, is_helm_revision, pod_spec};
 use super::certificates::is_issued;
 use super::check::Selected;
+use super::hazards::{self, Hazard, SHARED_OBJECT};
 use super::selection::mounted_claims;
 use crate::manifests::clean::is_subset;
 use crate::manifests::dependencies::references;
@@ -41,6 +42,8 @@ pub struct Outcome {
     pub reverted: Option<Value>,
     /// The contents that are lost, or that are not restored.
     pub warnings: Vec<String>,
+    /// The change that reaches other workloads.
+    pub hazard: Option<Hazard>,
 }
 
 impl Reverter {
@@ -99,7 +102,9 @@ impl Reverter {
                 reverted = saved.clone();
                 reverted["metadata"] = live["metadata"].clone();
             }
-            "ServiceAccount" => return Outcome { reverted: accounts::merge(live, saved), warnings },
+            "ServiceAccount" => {
+                return Outcome { reverted: accounts::merge(live, saved), ..Outcome::default() };
+            }
             "StatefulSet" | "Deployment" if live["spec"]["selector"] == saved["spec"]["selector"] => {
                 reverted["spec"]["template"] = saved["spec"]["template"].clone();
                 revert_descriptions(&mut reverted, saved);
@@ -120,7 +125,7 @@ impl Reverter {
         if !fields.is_empty() && !self.is_undo {
             warnings.push(format!("{} differs from the backup, and keeps its current {fields}", id(saved)));
         }
-        Outcome { reverted: (reverted != *live).then_some(reverted), warnings }
+        Outcome { reverted: (reverted != *live).then_some(reverted), warnings, hazard: None }
     }
 
     /// Reverts a Secret or ConfigMap, except for the keys that belong to other workloads.
@@ -166,14 +171,27 @@ impl Reverter {
         let users: Vec<_> = self.others.iter().filter(|workload| uses(workload, None)).map(id).collect();
         let effects = [
             (kept, format!("keeps the current keys of {}", users.join(", "))),
-            (shared, format!("gets the old values of keys that are shared with {}", users.join(", "))),
             (removed, "loses the keys that were added later".to_owned()),
         ];
         let effects = effects.into_iter().filter(|(keys, _)| !keys.is_empty());
         let warnings =
             effects.map(|(keys, effect)| format!("{} {effect}: {}", id(saved), keys.join(", "))).collect();
-        Outcome { reverted: (reverted != *live).then_some(reverted), warnings }
+        // An undo gives them back the values that they had before the restore.
+        let hazard = (!shared.is_empty() && !self.is_undo).then(|| shared_keys(saved, &shared, &users));
+        Outcome { reverted: (reverted != *live).then_some(reverted), warnings, hazard }
     }
+}
+
+fn shared_keys(object: &Value, keys: &[&str], users: &[String]) -> Hazard {
+    let message = format!(
+        "{} would get the old values of keys that are shared with {}: {}",
+        id(object),
+        users.join(", "),
+        keys.join(", ")
+    );
+    let hazard =
+        Hazard::new(SHARED_OBJECT, message).with_choice(&["--keep-objects"], "keeps all current objects");
+    hazards::acceptable(hazard, "reverts those keys for all of their users")
 }
 
 fn scaling_warning(live: &Value, reverted: &Value) -> Option<String> {

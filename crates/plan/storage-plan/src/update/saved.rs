@@ -43,6 +43,9 @@ pub struct SavedObjects {
     pub images: Vec<SavedImage>,
     /// The parts that an undo cannot revert.
     pub warnings: Vec<String>,
+    /// The differences from the version that wrote the data, which a restore has found and cannot remove.
+    #[serde(skip)]
+    pub conflicts: Vec<String>,
 }
 
 /// The image of a container. Its tag may later name another one.

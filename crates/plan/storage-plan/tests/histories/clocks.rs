@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use apimachinery::inject::Random;
 use plan_core::workload::WorkloadRef;
+use serde_json::json;
 use storage_plan::copies::Role;
 use storage_plan::group::rollback::{self, select_for_workload};
 use storage_plan::restore::choice::{
-    Purpose, Refusal, Request, check_backup, choose, newer_if_named, newer_than_standby,
+    Purpose, Refusal, Request, check_backup, choose, newer_if_named, newer_than_standby, unread_backup,
 };
 
 use crate::model::Event::{self, *};
-use crate::model::{Kept, Model, NODES, claim_name};
+use crate::model::{Kept, Model, NODES, REPOSITORY, claim_name};
+use crate::objects::add;
 use crate::random_event;
 use crate::scenarios::{outcome, proposal};
 
@@ -172,6 +174,32 @@ fn backup_does_not_pass_over_a_later_standby_copy() {
     copy.version = storage_plan::copies::Version::default();
     assert!(check(&model, "b003").is_err());
     assert_eq!(proposal(&model), "b003 or standby");
+}
+
+#[test]
+fn promotion_stops_for_a_later_backup_that_cannot_be_listed() {
+    for (backup_time, is_readable, is_stopped) in
+        [("12:01", false, true), ("11:59", false, false), ("12:01", true, false)]
+    {
+        let mut model = with_standby(&[Snapshot]);
+        model.unreadable.extend((!is_readable).then_some(REPOSITORY));
+        let subject = model.subject().unwrap();
+        let standby = choose(&subject, &Request::default()).chosen.unwrap();
+        let mut world = plan_core::World::default();
+        add(
+            &mut world,
+            "StandbyCopy",
+            &claim_name(0),
+            json!({"status": {"syncTime": "2027-01-01T12:00:00.000000Z"}}),
+        );
+        let status = json!({"lastSuccessfulTime": format!("2027-01-01T{backup_time}:00Z")});
+        add(&mut world, "BackupSchedule", "nightly", json!({"status": status}));
+        assert_eq!(
+            unread_backup(&world, &subject, &standby).is_some(),
+            is_stopped,
+            "{backup_time} {is_readable}"
+        );
+    }
 }
 
 #[test]

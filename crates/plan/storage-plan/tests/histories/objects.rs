@@ -12,7 +12,7 @@ use storage_plan::restore::choice::{Members, Subject};
 
 use crate::model::{Kept, Model, NODES, REPOSITORY, claim_name};
 
-fn add(world: &mut World, kind: &str, name: &str, mut object: Value) {
+pub(crate) fn add(world: &mut World, kind: &str, name: &str, mut object: Value) {
     object["metadata"]["name"] = name.into();
     object["metadata"]["namespace"] = "shop".into();
     object["metadata"]["uid"] = name.into();

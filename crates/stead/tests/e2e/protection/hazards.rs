@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::{assert_contains, container_of, expect_log, manifest, output_of, workload_of};
+use super::{assert_contains, container_of, deploy, expect_log, manifest, output_of, workload_of};
 use crate::backups::OffsiteStorage;
-use crate::harness::Stead;
+use crate::harness::{Stead, images, until};
 
 /// Deploys `deploy/NAME` with its own PVC and the PVC `photos`.
 fn deploy_with_photos(stead: &Stead, name: &str, is_read_only: bool) {
@@ -76,4 +76,30 @@ fn other_version_is_refused(stead: &Stead) {
     assert_contains(&refusal, "deployment/gallery was updated to busybox:latest after the backup");
     assert_eq!(stead.run("get deploy -o name"), "deployment.apps/upload\n");
     assert_contains(&output_of(stead, "restore gallery --accept OtherVersion --dry-run"), "keep their data");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restore_stops_if_the_configuration_or_the_image_cannot_return() {
+    let stead = Stead::start("restore-conflicts", &["busybox", "curl"]);
+    deploy(&stead, "sts/db", "1");
+    let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"},
+        "data": {"file": "x".repeat(1000 << 10)}});
+    stead.apply_with(&large.to_string(), "--server-side");
+    let volumes = json!({"spec": {"template": {"spec": {"volumes": [{"name": "large", "configMap": {"name": "large"}}]}}}});
+    stead.run(&format!("patch sts/db -p '{volumes}'"));
+    stead.run("rollout status sts/db --timeout=3m");
+    stead.run("annotate sts/db stead.dev/snapshot-before-update=true");
+    until("the configuration is recorded", || stead.run("get secrets -o name").contains("-baseline"));
+    stead.run("set env sts/db VERSION=2");
+    stead.run("rollout status sts/db --timeout=3m");
+    let refusal = stead.expect_failure("rollout undo sts/db --with-data --yes");
+    assert_contains(&refusal, "configmap/large was too large to save");
+    assert_contains(&refusal, "--accept OtherVersion");
+
+    stead.run("volume snapshot sts/db --name built");
+    stead.run(&format!("image import '{}' --name busybox", images::archive("curl").display()));
+    let refusal = stead.expect_failure("restore db --from built --yes");
+    assert_contains(&refusal, "busybox is no longer the image that wrote the snapshot's data");
+    stead.run("restore db --from built --accept OtherVersion --dry-run");
 }

@@ -8,8 +8,9 @@ use anyhow::{Context, Result};
 use futures::{StreamExt, stream::iter};
 use jiff::Timestamp;
 use node_rpc::files::{Change, Operation, Request};
-use stead_api::change::{ChangePlan, Hazard};
+use stead_api::change::ChangePlan;
 use stead_console::{Consent, Out, gate};
+use storage_plan::restore::hazards;
 
 use super::location::Location;
 use super::stream::{self, Progress, format_files};
@@ -18,6 +19,8 @@ use crate::session::Session;
 
 /// The number of PVCs whose changes are requested at once.
 const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// The hazard of undoing a restore while a node that may have made a later one does not respond.
+const UNKNOWN_LAST_RESTORE: &str = "UnknownLastRestore";
 
 /// The changes that an undo of one command reverses.
 pub(crate) struct FileRestore {
@@ -37,12 +40,11 @@ fn command_of(change: &Change) -> &str {
     change.id.rsplit_once('-').map_or(&change.id, |(command, _)| command)
 }
 
-/// Returns the last restore of files in these PVCs. If they are those of a workload that the user has named, one
-/// that cannot be read only causes a warning, because a restore of whole volumes must be undone without its node.
+/// Returns the last restore of files in these PVCs. One that cannot be read is a hazard, unless `accept` has it.
 pub(crate) async fn last_of_claims(
     session: &Session,
     claims: &BTreeSet<String>,
-    is_named: bool,
+    accept: &[String],
 ) -> Result<Option<FileRestore>> {
     let requests = iter(claims).map(|claim| async move { (claim, changes_of(session, claim).await) });
     let mut responses = requests.buffered(MAX_CONCURRENT_REQUESTS);
@@ -51,18 +53,15 @@ pub(crate) async fn last_of_claims(
         match response {
             // An upload is undone only by its path.
             Ok(found) => changes.extend(found.into_iter().filter(|(_, change)| !change.is_upload)),
-            Err(error) if !is_named => {
-                let message = format!(
-                    "the last restore may be that of a path in pvc/{claim} ({error}): name the workload to undo"
-                );
-                let plan = ChangePlan {
-                    effects: Vec::new(),
-                    hazards: vec![Hazard::new("UnknownLastRestore", message)],
-                };
-                gate(&session.out, &plan, Consent::Given)?;
-            }
+            Err(_) if accept.iter().any(|reason| reason == UNKNOWN_LAST_RESTORE) => {}
             Err(error) => {
-                writeln!(session.err, "warning: a later --path in pvc/{claim} is not considered: {error}");
+                let message = format!("the last restore may be that of a path in pvc/{claim} ({error})");
+                let hazard = hazards::new(UNKNOWN_LAST_RESTORE, message, "undoes the last one that is known");
+                gate(
+                    &session.out,
+                    &ChangePlan { effects: Vec::new(), hazards: vec![hazard] },
+                    Consent::Given,
+                )?;
             }
         }
     }

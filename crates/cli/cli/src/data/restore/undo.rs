@@ -49,7 +49,7 @@ pub(super) async fn run(flags: &Restore, session: &Session, workload: Option<&st
         None => world.claims.iter().map(|claim| name(&claim.metadata).to_owned()).collect(),
     };
     let replaced_at = last.and_then(ended).max(subject.as_ref().and_then(Subject::forked_at));
-    if let Some(of_path) = files::undo::last_of_claims(session, &claims, workload.is_some()).await?
+    if let Some(of_path) = files::undo::last_of_claims(session, &claims, &flags.accept).await?
         && Some(of_path.time) > replaced_at
     {
         return of_path.undo(session, flags.dry_run, flags.yes).await;

@@ -12,7 +12,7 @@ use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{World, related};
 use stead_api::change::{ChangePlan, Choice, Hazard};
 use storage_plan::group::GroupSnapshot;
-use storage_plan::restore::hazards::MIGRATED_DATABASE;
+use storage_plan::restore::hazards::{MIGRATED_DATABASE, kept_resource};
 use storage_plan::update::{databases, history};
 
 use crate::data::restore::{find_workload, lost_writes};
@@ -102,6 +102,14 @@ impl<'w> Databases<'w> {
             plan.hazards.push(keep(format!(
                 "the update may have migrated {database}, which has no snapshot from before it; after the undo, \
                  `{restore}` returns it to another copy"
+            )));
+        }
+        if let Some(resource) =
+            kept_resource(self.world, self.application, |claim| group.claims.contains(claim))
+        {
+            plan.hazards.push(keep(format!(
+                "the update may have migrated {resource}, which has no snapshot from before it; after the undo, \
+                 restore it to the same time"
             )));
         }
         for snapshot in &self.deleted {

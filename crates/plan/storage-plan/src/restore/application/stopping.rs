@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use plan_core::objects::{controller_of, name, namespace};
 use plan_core::phases::claim_phase;
-use plan_core::pod_owners::PodOwner;
+use plan_core::pod_owners::{PodOwner, owner_of};
 use plan_core::pods::claim_names;
 use plan_core::scheduling::SCHEDULER_NAME;
 use plan_core::workload::Workload;
@@ -79,6 +79,9 @@ pub fn stopped(
             )));
         }
     }
+    let pods = world.pods.in_namespace(ns);
+    let restarted = pods.filter(|pod| owner_of(world, pod).is_some_and(|owner| stopped.contains(&owner)));
+    hazards.extend(restarted.filter_map(|pod| hazards::of_restart(pod)));
     (Vec::from_iter(stopped), warnings)
 }
 

@@ -62,6 +62,25 @@ fn left_alone(cluster: &Cluster, workload: &str, objects: &[Value]) -> Vec<Strin
 }
 
 #[test]
+fn member_without_a_pvc_does_not_lose_the_files_in_its_container() {
+    let mut cluster = cluster();
+    let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "web", "controller": true});
+    let files =
+        json!({"type": plan_core::inventory::UNMOUNTED_DATA, "status": "True", "message": "/uploads"});
+    let pod = json!({"metadata": {"ownerReferences": [owner]}, "spec": {"containers": []},
+        "status": {"conditions": [files]}});
+    cluster.put("Pod", "web-1", pod);
+    let loses_files = |cluster: &Cluster| {
+        let (_, messages) = plan(cluster, &json!({}), &["data-db-0", "data-db-1"]);
+        messages.iter().any(|message| message.starts_with("DataOutsideVolumes: pod/web-1"))
+    };
+    assert!(!loses_files(&cluster));
+    join(&mut cluster, "StatefulSet", "db");
+    join(&mut cluster, "Deployment", "web");
+    assert!(loses_files(&cluster));
+}
+
+#[test]
 fn read_only_claim_is_left_alone_unless_a_member_writes_to_it() {
     let mut cluster = Cluster::new(&["gallery", "photos", "upload"]);
     cluster.put("Deployment", "gallery", with_photos("gallery", true));

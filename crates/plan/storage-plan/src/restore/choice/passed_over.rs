@@ -1,5 +1,8 @@
 //! Names the candidates that may be better than the chosen one.
 
+use plan_core::World;
+use plan_core::objects::namespace;
+
 use super::{State, Subject};
 use crate::copies::order;
 use crate::restore::CopyKind;
@@ -47,6 +50,21 @@ pub(super) fn backup_after_standby(subject: &Subject, states: &[State]) -> Optio
     let newer =
         backups.find(|state| state.is_proposable() && state.is_own() && state.is_newer_than(standby))?;
     Some(hazards::new(NEWER_COPY, warning(subject, newer, Some(standby)), "promotes the older copy"))
+}
+
+/// Returns the hazard of promoting standby copies while a backup that began after their last sync cannot be listed.
+pub fn unread_backup(world: &World, subject: &Subject, chosen: &State) -> Option<Hazard> {
+    let repository = subject.unreadable().into_iter().find(|place| place.starts_with("backuprepository/"))?;
+    let ns = &subject.namespace;
+    let copies = chosen.copies.keys().filter_map(|claim| world.standby_copies.get(ns, claim));
+    let synced =
+        copies.filter_map(|copy| copy.sync_time()).min().filter(|_| chosen.kind == CopyKind::Standby)?;
+    let schedules = world.backup_schedules.iter();
+    let covering = schedules.filter(|one| one.spec.all_namespaces || namespace(&one.metadata) == ns);
+    covering.filter_map(|one| one.status.last_successful_time.as_ref()).find(|time| time.0 > synced)?;
+    let message =
+        format!("a backup is newer than {chosen}, but {repository} cannot be read: make it available");
+    Some(hazards::new(NEWER_COPY, message, "promotes the older copy"))
 }
 
 fn may_be_better(subject: &Subject, state: &State, chosen: &State) -> bool {

@@ -58,10 +58,7 @@ pub fn migrated_databases(
             kept.push(database.reference().to_string());
         }
     }
-    if let Some(resource) = related::used_resource(world, workload) {
-        let mut claims = group::of_resource(world, ns, resource).into_iter().flat_map(|group| group.claims);
-        kept.extend(claims.any(|claim| !is_restored(&claim)).then(|| resource.to_string()));
-    }
+    kept.extend(kept_resource(world, workload, is_restored));
     if kept.is_empty() {
         return None;
     }
@@ -74,6 +71,26 @@ pub fn migrated_databases(
     let hazard =
         Hazard::new(MIGRATED_DATABASE, message).with_choice(&["--keep-objects"], "keeps the current version");
     Some(super::acceptable(hazard, "starts the old version beside the database as it is"))
+}
+
+/// Returns the name of an operator's database that a workload uses, if any of its PVCs keeps its data.
+pub fn kept_resource(
+    world: &World,
+    workload: Workload<'_>,
+    is_restored: impl Fn(&str) -> bool,
+) -> Option<String> {
+    let resource = related::used_resource(world, workload)?;
+    let groups = group::of_resource(world, workload.namespace(), resource);
+    groups
+        .iter()
+        .flat_map(|group| &group.claims)
+        .any(|claim| !is_restored(claim))
+        .then(|| resource.to_string())
+}
+
+/// Returns the hazard of an image or a configuration that cannot return to the time of the data.
+pub fn not_reverted(problem: String) -> Hazard {
+    super::new(OTHER_VERSION, problem, "starts the current one on the restored data")
 }
 
 /// Returns the hazard of recreating a deleted workload from a backup that is older than its data. `timeline` has its

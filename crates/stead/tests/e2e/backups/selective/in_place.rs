@@ -203,7 +203,7 @@ fn a_rollback_is_undone_after_a_move_to_another_node_or_backing() {
     );
     stead.apply(&stateful_set("default", 1, "standard").to_string());
     in_pod(&stead, "db-0", "echo old > /data/row");
-    let _worker = hosts.join(1, &stead.run("node token"), &["busybox"], &[]);
+    let mut worker = hosts.join(1, &stead.run("node token"), &["busybox"], &[]);
     stead.wait("condition=Ready", "node/b");
     stead.run("volume snapshot sts/db");
     in_pod(&stead, "db-0", "echo new > /data/row");
@@ -215,4 +215,9 @@ fn a_rollback_is_undone_after_a_move_to_another_node_or_backing() {
         assert_eq!(in_pod(&stead, "db-0", "cat /data/row"), expected, "{destination}");
     }
     assert!(in_pod(&stead, "db-0", "grep -w /data /proc/mounts").contains("loop"));
+
+    stead.run("volume move data-db-0 --to b");
+    worker.kill();
+    let refusal = stead.expect_failure("restore db --undo --yes");
+    assert!(refusal.contains("--accept UnknownLastRestore"), "{refusal}");
 }
