@@ -3,8 +3,11 @@
 use apimachinery::meta::ObjectExt;
 use plan_core::gitops::Managers;
 use plan_core::inventory::move_warning;
+use registry::serving_cert;
 use serde_json::Value;
 use stead_api::change::Hazard;
+use storage_plan::manifests::clean::is_subset;
+use storage_plan::manifests::id;
 use storage_plan::restore::selection::world_of;
 
 use crate::claims::{Claim, ordinals};
@@ -19,6 +22,8 @@ pub const UNKNOWN_MANAGER: &str = "UnknownManager";
 pub const UNMOVED_DATA: &str = "UnmovedData";
 /// The reason that `--skip-unreadable` accepts: the user may not list objects that the pods need.
 pub const UNREADABLE_OBJECTS: &str = "UnreadableObjects";
+/// The reason that `--use-existing` accepts: the destination has another object with the name of one that the pods need.
+pub const DIFFERENT_OBJECT: &str = "DifferentObject";
 
 /// The objects of the source or the destination.
 #[derive(Debug, Default)]
@@ -155,4 +160,25 @@ pub fn of_unreadable(set: &Value, place: &str, resources: &[&str]) -> Option<Haz
     let hazard = Hazard::new(UNREADABLE_OBJECTS, message);
     (!needed.is_empty())
         .then(|| hazard.with_choice(&["--skip-unreadable"], "relies on those at the destination"))
+}
+
+/// Returns a hazard if the pods would get other settings from `existing` than from `object`, or if a Service with that
+/// name leads to other pods. Certificates and the credentials of registries belong to their cluster.
+pub fn of_existing(object: &Value, existing: &Value, place: &str) -> Option<Hazard> {
+    let is_of_cluster = serving_cert::is_managed(object)
+        || matches!(object["type"].as_str(), Some("kubernetes.io/tls" | "kubernetes.io/dockerconfigjson"));
+    let differs = match object["kind"].as_str()? {
+        "Secret" | "ConfigMap" => {
+            let mut fields = ["data", "binaryData"].into_iter().filter(|field| !object[field].is_null());
+            !is_of_cluster && fields.any(|field| !is_subset(&object[field], &existing[field]))
+        }
+        "Service" => object["spec"]["selector"] != existing["spec"]["selector"],
+        _ => false,
+    };
+    let message = format!(
+        "{} in {place} differs, and the pods would use it: update or delete it, or choose another namespace",
+        id(object)
+    );
+    differs
+        .then(|| Hazard::new(DIFFERENT_OBJECT, message).with_choice(&["--use-existing"], "uses it as it is"))
 }

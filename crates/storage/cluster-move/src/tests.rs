@@ -185,6 +185,25 @@ fn data_and_objects_that_would_stay_behind_are_hazards() {
 }
 
 #[test]
+fn another_object_with_the_same_name_is_a_hazard_unless_it_belongs_to_its_cluster() {
+    let secret = |kind: &str, data: Value| json!({"kind": "Secret", "metadata": {"name": "db"}, "type": kind, "data": data});
+    let service = |app: &str| json!({"kind": "Service", "metadata": {"name": "db"}, "spec": {"selector": {"app": app}}});
+    for (object, existing, is_hazard) in [
+        (secret("Opaque", json!({"a": "1"})), secret("Opaque", json!({"a": "2"})), true),
+        (secret("Opaque", json!({"a": "1"})), secret("Opaque", json!({"a": "1", "b": "2"})), false),
+        (
+            secret("kubernetes.io/tls", json!({"a": "1"})),
+            secret("kubernetes.io/tls", json!({"a": "2"})),
+            false,
+        ),
+        (service("db"), service("other"), true),
+        (service("db"), service("db"), false),
+    ] {
+        assert_eq!(hazards::of_existing(&object, &existing, "b").is_some(), is_hazard, "{existing}");
+    }
+}
+
+#[test]
 fn copy_gets_no_external_traffic_no_preemption_and_no_archive() {
     let isolation = Isolation { is_enabled: false, is_stead: true };
     let service = isolation

@@ -85,7 +85,7 @@ fn restore_stops_if_the_configuration_or_the_image_cannot_return() {
     deploy(&stead, "sts/db", "1");
     let large = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "large"},
         "data": {"file": "x".repeat(1000 << 10)}});
-    stead.apply_with(&large.to_string(), "--server-side");
+    assert!(stead.run_with_stdin("create -f -", &large.to_string()).status.success());
     let volumes = json!({"spec": {"template": {"spec": {"volumes": [{"name": "large", "configMap": {"name": "large"}}]}}}});
     stead.run(&format!("patch sts/db -p '{volumes}'"));
     stead.run("rollout status sts/db --timeout=3m");

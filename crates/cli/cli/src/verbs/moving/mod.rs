@@ -102,6 +102,9 @@ pub struct Move {
     /// Continue without the objects that you may not list
     #[arg(long)]
     skip_unreadable: bool,
+    /// Use the destination's Secrets, ConfigMaps and Services, although they differ
+    #[arg(long)]
+    use_existing: bool,
     /// Delete the source StatefulSet and its PVCs
     #[arg(long, conflicts_with = "undo")]
     done: bool,
@@ -301,6 +304,7 @@ impl Move {
             (hazards::UNKNOWN_MANAGER, self.gitops_paused),
             (hazards::UNMOVED_DATA, self.only_pvcs),
             (hazards::UNREADABLE_OBJECTS, self.skip_unreadable),
+            (hazards::DIFFERENT_OBJECT, self.use_existing),
             (UNENFORCED_POLICY, self.trust_policies),
         ];
         plan.hazards.retain(|hazard| !flags.contains(&(hazard.reason.as_str(), true)));

@@ -230,6 +230,9 @@ impl MovePlan {
                 Some(existing) => {
                     // The object's own ports do not count as conflicts.
                     let existing = adapt(existing);
+                    if !(self.is_move_back() && has_passwords(object)) {
+                        self.hazards.extend(hazards::of_existing(&clean, &existing, &destination.describe()));
+                    }
                     if is_subset(&clean, &existing) { ObjectStatus::Same } else { ObjectStatus::Differs }
                 }
             };
