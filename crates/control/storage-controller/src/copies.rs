@@ -81,7 +81,7 @@ impl<'a> Inventory<'a> {
             let copies = in_repository(cx, repository, namespace, scope);
             read(format!("backuprepository/{repository}"), scope.timeout, copies)
         });
-        let mut inventory = Self { cx, namespace, scope, backups: Vec::new(), unreadable: BTreeSet::new() };
+        let mut inventory = Self::of_nodes(cx, namespace, scope);
         for (location, copies) in join_all(reads).await {
             match copies {
                 Some(copies) => inventory.backups.extend(copies),
@@ -89,6 +89,11 @@ impl<'a> Inventory<'a> {
             }
         }
         inventory
+    }
+
+    /// Returns an inventory without backups.
+    pub(crate) fn of_nodes(cx: &'a Context, namespace: &'a str, scope: Scope) -> Self {
+        Self { cx, namespace, scope, backups: Vec::new(), unreadable: BTreeSet::new() }
     }
 
     async fn list(&self, claim: &str) -> CopyList {

@@ -13,6 +13,7 @@ use storage_plan::copies::Role;
 use storage_plan::group::{GroupSnapshot, rollback};
 use storage_plan::placement::kept;
 use storage_plan::restore::adapt::{self, id};
+use storage_plan::restore::choice::Members;
 use storage_plan::restore::operators::record;
 use storage_plan::restore::placement::{self, SnapshotSource, snapshot_source};
 use storage_plan::restore::{
@@ -21,7 +22,8 @@ use storage_plan::restore::{
 
 use super::Job;
 use super::source::{Data, Source};
-use crate::{Error, Result, copies};
+use crate::copies::{self, Inventory, Scope, TIMEOUT};
+use crate::{Error, Result};
 
 impl Job {
     pub(super) fn group_snapshot(&self, name: &str) -> Result<Arc<GroupSnapshot>, Rejection> {
@@ -33,7 +35,33 @@ impl Job {
     }
 
     /// Removes the standalone and read-only PVCs from the source, and the workloads that only shared them.
-    pub(super) fn leave_out_foreign(&self, source: &mut Source) {
+    pub(super) async fn leave_out_foreign(&self, source: &mut Source) {
+        let spared = self.foreign(source, &BTreeSet::new()).claims;
+        let lost = self.lost_claims(spared).await;
+        let foreign = self.foreign(source, &lost);
+        source.data.retain(|claim, _| !foreign.claims.contains(claim));
+        source.objects.retain(|object| !foreign.objects.contains(&id(object)));
+        source.warnings.extend(foreign.warnings);
+    }
+
+    /// Returns those of the PVCs whose data is lost. The result must not change once the status lists the volumes.
+    async fn lost_claims(&self, claims: BTreeSet<String>) -> BTreeSet<String> {
+        if claims.is_empty() || !self.restore.status.volumes.is_empty() {
+            return BTreeSet::new();
+        }
+        let ns = self.restore.source_namespace();
+        let mut members = Members::default();
+        members.namespace = ns.to_owned();
+        members.claims = claims;
+        let scope = Scope { is_admin: false, has_other_clusters: false, timeout: TIMEOUT };
+        let subject = Inventory::of_nodes(&self.cx, ns, scope).subject(&members).await;
+        let world = self.cx.informers.world();
+        let lost =
+            subject.claims.iter().filter(|(claim, copies)| application::is_lost(&world, ns, claim, copies));
+        lost.map(|(claim, _)| claim.clone()).collect()
+    }
+
+    fn foreign(&self, source: &Source, lost: &BTreeSet<String>) -> application::Foreign {
         let origins = source.data.iter().filter_map(|(claim, data)| match data {
             Data::Backup { volume: name, .. } | Data::Snapshot { name, .. } | Data::Former { name, .. } => {
                 Some((claim.as_str(), name.as_str()))
@@ -41,10 +69,7 @@ impl Job {
             Data::Staged | Data::Trashed(_) | Data::Empty => None,
         });
         let world = self.cx.informers.snapshot();
-        let foreign = application::foreign(&world, &self.restore, &source.selected(), &origins.collect());
-        source.data.retain(|claim, _| !foreign.claims.contains(claim));
-        source.objects.retain(|object| !foreign.objects.contains(&id(object)));
-        source.warnings.extend(foreign.warnings);
+        application::foreign(&world, &self.restore, &source.selected(), &origins.collect(), lost)
     }
 
     /// Removes the workloads from a rehearsal in which they cannot start, so that it only verifies their data.

@@ -383,7 +383,7 @@ impl Job {
             if spec.reads_backup() { self.load_backup().await? } else { self.load_local_objects().await? };
         self.add_local_data(&mut source).await?;
         self.add_operator_state(&mut source);
-        self.leave_out_foreign(&mut source);
+        self.leave_out_foreign(&mut source).await;
         self.leave_out_revoked(&mut source).await?;
         self.check_versions(&mut source).await;
         self.leave_out_unstartable(&mut source)?;

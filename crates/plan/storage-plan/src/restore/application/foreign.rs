@@ -7,20 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
+use plan_core::nodes::is_ready;
 use plan_core::objects::{name, uid};
 use plan_core::pod_owners::PodOwner;
-use plan_core::storage::inventory::pods_using_claim;
+use plan_core::storage::inventory::{pods_using_claim, volume_node};
 use plan_core::storage::matching::{is_bound, volume_name};
 use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::Value;
 
 use super::included_groups;
-use crate::copies::volume_of_copy;
+use crate::copies::{Role, volume_of_copy};
 use crate::group::{self, Group};
 use crate::manifests::dependencies::references;
 use crate::restore::adapt::{self, CLAIM, id, kind};
 use crate::restore::check::Selected;
-use crate::restore::{Restore, held_by, parse_selection, selection};
+use crate::restore::{Restore, choice, held_by, parse_selection, selection};
+use crate::volume_stop::is_emptied;
 
 /// The parts of a source that a restore must not write.
 #[derive(Debug, Default)]
@@ -55,12 +57,13 @@ fn containing(mut groups: Vec<Group>, workloads: &[WorkloadRef<'_>]) -> Vec<Grou
 
 /// Returns the existing parts of a source that are outside the groups of the workloads that a restore names. For a
 /// namespace, those are the PVCs to which nothing writes. `origins` has the PV or the copy on disk that each PVC
-/// would get.
+/// would get. A `lost` PVC is restored if the workloads need it.
 pub fn foreign(
     live: &World,
     restore: &Restore,
     source: &Selected<'_>,
     origins: &BTreeMap<&str, &str>,
+    lost: &BTreeSet<String>,
 ) -> Foreign {
     let ns = restore.source_namespace();
     let only = &restore.spec.only;
@@ -81,7 +84,8 @@ pub fn foreign(
     let is_same_volume =
         |claim: &str| origins.get(claim).is_none_or(|origin| !is_recreated(live, ns, claim, origin));
     if is_namespace {
-        let claims = with_data.iter().map(|claim| name(&claim.metadata));
+        let claims =
+            with_data.iter().map(|claim| name(&claim.metadata)).filter(|claim| !lost.contains(*claim));
         for claim in claims.filter(|claim| has_only_readers(&world, ns, claim) && is_same_volume(claim)) {
             foreign.warnings.push(read_only_warning(ns, claim));
             foreign.claims.insert(claim.to_owned());
@@ -89,7 +93,9 @@ pub fn foreign(
         return foreign;
     }
     let unwritten = unwritten_claims(&world, ns, &named);
-    let has_boundary = !unwritten.is_empty() || with_data.iter().any(|claim| group::is_standalone(claim));
+    let mut unnamed =
+        source.claims.iter().filter(|claim| !is_named(claim)).filter_map(|claim| live.claims.get(ns, claim));
+    let has_boundary = !unwritten.is_empty() || unnamed.any(|claim| group::is_standalone(claim));
     if !has_boundary {
         return foreign;
     }
@@ -99,6 +105,9 @@ pub fn foreign(
         let claim = name(&object.metadata);
         let mut users = Workload::of_claim(&world, ns, claim).peekable();
         let is_only_of_others = users.peek().is_some() && users.all(is_other);
+        if lost.contains(claim) && !is_only_of_others {
+            continue;
+        }
         if group::is_standalone(object) {
             foreign.warnings.push(format!("pvc/{claim} is standalone, and keeps its data"));
         } else if unwritten.contains(claim) && !is_only_of_others && is_same_volume(claim) {
@@ -116,6 +125,22 @@ pub fn foreign(
     foreign.objects = &configuration(&others) - &configuration(&own);
     foreign.objects.extend(others.into_iter().map(id));
     foreign
+}
+
+/// Returns whether the volume of a bound PVC is gone, or was emptied. The silence of a Ready node proves neither.
+pub fn is_lost(world: &World, ns: &str, claim: &str, copies: &choice::Claim) -> bool {
+    let (Some(object), Some(volume)) = (world.claims.get(ns, claim), &copies.volume) else { return false };
+    if copies.is_gone() {
+        let is_silent = |node: &str| {
+            copies.list.unreadable.contains(&format!("node/{node}"))
+                && world.nodes.get("", node).is_some_and(|node| is_ready(node))
+        };
+        return !volume_node(world, volume).is_some_and(is_silent);
+    }
+    let mut all = copies.list.items.iter().map(|item| &item.copy);
+    all.any(|copy| {
+        copy.role == Role::Live && copy.volume == *volume && is_emptied(object, &copy.version.lineage)
+    })
 }
 
 /// Returns whether a PVC has got a new volume since the copy `origin`, and no restore has filled that. It is then

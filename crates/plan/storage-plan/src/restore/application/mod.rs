@@ -21,7 +21,7 @@ use super::Restore;
 use super::check::Selected;
 use super::hazards::{self, Hazard};
 use crate::group::{self, Group};
-pub use foreign::{Foreign, foreign, unwritten_claims};
+pub use foreign::{Foreign, foreign, is_lost, unwritten_claims};
 pub use stopping::stopped;
 
 /// The number of related workloads that are named, which bounds the size of the status.

@@ -1,8 +1,12 @@
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{foreign, name_related, stopped};
+use super::{foreign, is_lost, name_related, stopped};
+use crate::copies::list::CopyList;
+use crate::copies::{Lineage, Role, StoredCopy, Version};
 use crate::restore::Restore;
 use crate::restore::check::Selected;
+use crate::restore::choice::{Members, Subject};
 use crate::volume_move::tests::Cluster;
 
 fn workload(name: &str, pod: &Value) -> Value {
@@ -57,7 +61,8 @@ fn with_photos(name: &str, is_read_only: bool) -> Value {
 fn left_alone(cluster: &Cluster, workload: &str, objects: &[Value]) -> Vec<String> {
     let source = Selected { objects, claims: ["gallery", "photos", "upload"].into() };
     Vec::from_iter(
-        foreign(&cluster.world(), &restore(&json!({"only": [workload]})), &source, &[].into()).claims,
+        foreign(&cluster.world(), &restore(&json!({"only": [workload]})), &source, &[].into(), &[].into())
+            .claims,
     )
 }
 
@@ -111,7 +116,7 @@ fn namespace_is_restored_without_the_claims_that_nothing_writes_to() {
     let mut cluster = Cluster::new(&["gallery", "photos", "unused"]);
     let source = Selected { objects: &[], claims: ["gallery", "photos", "unused"].into() };
     let left_alone = |cluster: &Cluster, spec| {
-        Vec::from_iter(foreign(&cluster.world(), &restore(&spec), &source, &[].into()).claims)
+        Vec::from_iter(foreign(&cluster.world(), &restore(&spec), &source, &[].into(), &[].into()).claims)
     };
     cluster.put("Deployment", "gallery", with_photos("gallery", true));
     assert_eq!(left_alone(&cluster, json!({})), ["photos"]);
@@ -127,7 +132,7 @@ fn read_only_claim_with_a_new_volume_is_restored_once() {
     let source = Selected { objects: &[], claims: ["gallery", "photos"].into() };
     let is_spared = |cluster: &Cluster, origin: &str| {
         [json!({}), json!({"only": ["deploy/gallery"]})].map(|spec| {
-            foreign(&cluster.world(), &restore(&spec), &source, &[("photos", origin)].into())
+            foreign(&cluster.world(), &restore(&spec), &source, &[("photos", origin)].into(), &[].into())
                 .claims
                 .contains("photos")
         })
@@ -140,6 +145,61 @@ fn read_only_claim_with_a_new_volume_is_restored_once() {
         json!({"status": {"replaced": true, "volumes": [{"claim": "photos"}]}}),
     );
     assert_eq!(is_spared(&cluster, "former"), [true; 2]);
+}
+
+#[test]
+fn lost_claim_is_restored_unless_only_other_workloads_use_it() {
+    let mut cluster = Cluster::new(&["gallery", "photos", "upload"]);
+    for name in ["gallery", "upload"] {
+        cluster.put("Deployment", name, with_photos(name, true));
+    }
+    let source = Selected { objects: &[], claims: ["gallery", "photos", "upload"].into() };
+    let lost = ["photos", "upload"].map(str::to_owned).into();
+    let left_alone = |cluster: &Cluster, spec| {
+        Vec::from_iter(foreign(&cluster.world(), &restore(&spec), &source, &[].into(), &lost).claims)
+    };
+    assert!(left_alone(&cluster, json!({})).is_empty());
+    assert_eq!(left_alone(&cluster, json!({"only": ["deploy/gallery"]})), ["upload"]);
+
+    for name in ["gallery", "upload"] {
+        cluster.put("Deployment", name, with_photos(name, false));
+    }
+    let annotations = json!({apimachinery::annotations::STANDALONE: "true"});
+    cluster.put("PersistentVolumeClaim", "photos", json!({"metadata": {"annotations": annotations}}));
+    assert_eq!(left_alone(&cluster, json!({"only": ["deploy/gallery"]})), ["upload"]);
+}
+
+#[test]
+fn claim_is_lost_if_its_node_lacks_the_volume_or_has_found_it_emptied() {
+    let mut cluster = Cluster::new(&["photos"]);
+    let emptied = Timestamp::constant(9, 0);
+    let annotations = json!({crate::volume_stop::EMPTIED_AT: emptied.to_string()});
+    cluster.put("PersistentVolumeClaim", "photos", json!({"metadata": {"annotations": annotations}}));
+    let live = |forked_at| StoredCopy {
+        role: Role::Live,
+        name: "photos".to_owned(),
+        volume: "photos".to_owned(),
+        namespace: "ns".to_owned(),
+        claim: "photos".to_owned(),
+        version: Version {
+            lineage: Lineage::default().as_of(Timestamp::UNIX_EPOCH).fork(forked_at),
+            ..Version::default()
+        },
+        deleted_claim: None,
+    };
+    let is_lost_with = |cluster: &Cluster, response| {
+        let world = cluster.world();
+        let list = CopyList::new(Some("photos"), vec![("node/a".to_owned(), response)], emptied);
+        let members = Members::find(&world, "ns", "pvc/photos").unwrap();
+        let subject = Subject::new(&world, &members, [("photos".to_owned(), list)].into());
+        is_lost(&world, "ns", "photos", &subject.claims["photos"])
+    };
+    assert!(is_lost_with(&cluster, Some(vec![])));
+    assert!(is_lost_with(&cluster, Some(vec![live(emptied)])));
+    assert!(!is_lost_with(&cluster, Some(vec![live(Timestamp::constant(10, 0))])), "it was restored since");
+    assert!(!is_lost_with(&cluster, None));
+    cluster.remove("Node", "a");
+    assert!(is_lost_with(&cluster, None));
 }
 
 #[test]
