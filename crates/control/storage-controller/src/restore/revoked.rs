@@ -37,7 +37,7 @@ impl Job {
                 continue;
             }
             if grant.has_living_owner(&world, &self.restore, &saved)
-                || grant.was_deleted_first(&self.entries_of(original, &grant, since).await)
+                || grant.was_deleted_alone(&world, &self.entries_of(original, &grant, since).await)
             {
                 source.warnings.push(access::warning(original));
                 revoked.push(id(original));

@@ -21,6 +21,8 @@ use crate::manifests::{accounts, list};
 
 /// The time within which one command deletes the objects of a manifest.
 const ONE_COMMAND: SignedDuration = SignedDuration::from_secs(5);
+/// The time by which a `creationTimestamp` can precede the creation.
+const TIMESTAMP_PRECISION: SignedDuration = SignedDuration::from_secs(1);
 /// The start of the user names of controllers.
 const CONTROLLER_PREFIX: &str = "system:serviceaccount:kube-system:";
 /// The built-in kinds to which access belongs.
@@ -72,29 +74,42 @@ impl<'a> Grant<'a> {
             earlier.spec.only.is_empty() || named.any(|named| self.returns_with.contains(&named))
         };
         self.owners.iter().any(|owner| {
-            let qualified = format!("{}.{}", kind(owner), api_group(api_version(owner)));
-            let is_custom = !WORKLOAD_KINDS.contains(&kind(owner)) && !is_built_in(owner);
-            let live =
-                world.find(if is_custom { &qualified } else { kind(owner) }, owner.namespace(), owner.name());
-            live.as_ref().map(Object::metadata).filter(|live| !is_terminating(live)).is_some_and(|live| {
-                uid(live) == owner.uid() || earlier_restores(world, restore, live).any(has_returned_with)
+            live_metadata(world, owner).is_some_and(|live| {
+                uid(&live) == owner.uid() || earlier_restores(world, restore, &live).any(has_returned_with)
             })
         })
     }
 
-    /// Returns whether the entries of a timeline show that a user deleted the object before, and apart from, an owner.
-    pub fn was_deleted_first(&self, timeline: &[Value]) -> bool {
-        let deletion = |object: &Value| {
-            let entry =
-                timeline.iter().find(|entry| entry["uid"] == object.uid() && entry["what"] == "deleted")?;
-            Some((entry["time"].as_str()?.parse::<Timestamp>().ok()?, entry["user"].as_str()?))
-        };
-        let Some((revoked, user)) = deletion(self.object) else { return false };
+    /// Returns whether the entries of a timeline show that a user deleted the object while an owner lived on. Either
+    /// may have been created again since the backup.
+    pub fn was_deleted_alone(&self, world: &World, timeline: &[Value]) -> bool {
+        let Some((revoked, user)) = last_deletion(timeline, self.object) else { return false };
         // A controller only continues the deletion of a namespace or an owner, however long that takes.
         let is_controller = user.starts_with(CONTROLLER_PREFIX) && !user.contains(USER_ACCOUNT_PREFIX);
-        let mut ends = self.owners.iter().filter_map(|owner| deletion(owner));
-        !is_controller && ends.any(|(end, _)| end.duration_since(revoked) > ONE_COMMAND)
+        let has_lived_on = |owner: &&Value| {
+            let created = live_metadata(world, owner).and_then(|live| live.creation_timestamp);
+            created.is_some_and(|created| revoked.duration_since(created.0) >= TIMESTAMP_PRECISION)
+                || last_deletion(timeline, owner)
+                    .is_some_and(|(end, _)| end.duration_since(revoked) > ONE_COMMAND)
+        };
+        !is_controller && self.owners.iter().any(has_lived_on)
     }
+}
+
+/// Returns the metadata of the object that now has an owner's name, unless it is terminating.
+fn live_metadata(world: &World, owner: &Value) -> Option<ObjectMeta> {
+    let qualified = format!("{}.{}", kind(owner), api_group(api_version(owner)));
+    let is_custom = !WORKLOAD_KINDS.contains(&kind(owner)) && !is_built_in(owner);
+    let live = world.find(if is_custom { &qualified } else { kind(owner) }, owner.namespace(), owner.name());
+    live.as_ref().map(Object::metadata).filter(|live| !is_terminating(live)).cloned()
+}
+
+/// Returns the time and the user of the last deletion of an object with this kind and name.
+fn last_deletion<'t>(timeline: &'t [Value], object: &Value) -> Option<(Timestamp, &'t str)> {
+    let deletions = timeline.iter().filter(|entry| {
+        entry["what"] == "deleted" && entry["kind"] == kind(object) && entry["name"] == object.name()
+    });
+    deletions.filter_map(|entry| Some((entry["time"].as_str()?.parse().ok()?, entry["user"].as_str()?))).max()
 }
 
 /// Returns the notice about an object that gives access again.

@@ -71,23 +71,43 @@ fn access_of_a_recreated_workload_returns_once() {
     assert_eq!(revocable(&cluster, "former"), [OF_DB, OF_NAMESPACE].concat());
 }
 
-#[test]
-fn access_that_a_user_deleted_before_its_workload_was_revoked() {
+const CONTROLLER: &str = "system:serviceaccount:kube-system:namespace-controller";
+
+/// Returns whether the RoleBinding `ann` of the set `db` was revoked, given the name, second and user of each deletion.
+fn is_revoked(cluster: &Cluster, deletions: &[(&str, u32, &str)]) -> bool {
     let binding = object("RoleBinding", "ann", json!({}));
     let set = object("StatefulSet", "db", workload("db"));
+    let timeline = Vec::from_iter(deletions.iter().map(|(name, second, user)| {
+        let kind = if *name == "db" { "StatefulSet" } else { "RoleBinding" };
+        let time = format!("2027-01-01T00:00:{second:02}.500000Z");
+        json!({"kind": kind, "name": name, "what": "deleted", "user": user, "time": time})
+    }));
     let grant = Grant { object: &binding, returns_with: Vec::new(), owners: vec![&set] };
-    let controller = "system:serviceaccount:kube-system:namespace-controller";
-    let deleted = |uid: &str, second: u32, user: &str| {
-        let time = format!("2027-01-01T00:00:{second:02}.000000Z");
-        json!({"uid": uid, "what": "deleted", "user": user, "time": time})
-    };
-    assert!(grant.was_deleted_first(&[deleted("ann", 0, "admin"), deleted("db", 10, controller)]));
+    grant.was_deleted_alone(&cluster.world(), &timeline)
+}
+
+#[test]
+fn access_that_a_user_deleted_before_its_workload_was_revoked() {
+    let cluster = Cluster::new(&[]);
+    assert!(is_revoked(&cluster, &[("ann", 0, "admin"), ("db", 10, CONTROLLER)]));
     for together in [
-        [deleted("ann", 9, "admin"), deleted("db", 10, "admin")],
-        [deleted("ann", 0, controller), deleted("db", 10, controller)],
-        [deleted("db", 0, "admin"), deleted("ann", 10, "admin")],
+        [("ann", 9, "admin"), ("db", 10, "admin")],
+        [("ann", 0, CONTROLLER), ("db", 10, CONTROLLER)],
+        [("db", 0, "admin"), ("ann", 10, "admin")],
     ] {
-        assert!(!grant.was_deleted_first(&together), "{together:?}");
+        assert!(!is_revoked(&cluster, &together), "{together:?}");
     }
-    assert!(!grant.was_deleted_first(&[]));
+    assert!(!is_revoked(&cluster, &[]));
+}
+
+#[test]
+fn access_that_a_user_deleted_after_its_workload_was_recreated_was_revoked() {
+    let mut cluster = Cluster::new(&[]);
+    cluster.put("StatefulSet", "db", workload("db"));
+    cluster.put("StatefulSet", "db", json!({"metadata": {"creationTimestamp": "2027-01-01T00:00:10Z"}}));
+    let together = [("db", 10, "admin"), ("ann", 10, "admin")];
+    assert!(!is_revoked(&cluster, &together));
+    assert!(is_revoked(&cluster, &[together[0], ("ann", 30, "admin")]));
+    assert!(is_revoked(&cluster, &[together[0], together[1], ("ann", 30, "admin")]), "both were recreated");
+    assert!(!is_revoked(&cluster, &[together[0], ("ann", 30, CONTROLLER)]));
 }
