@@ -25,6 +25,9 @@ const CURRENT_OPTIONS: [&str; 8] =
     ["/id", "/serviceType", "/sourceRanges", "/hosts", "/tls", "/size", "/storageClass", "/parameters/ipv6"];
 /// A shorter password may be an ordinary word, so it is replaced only in a URL, or as a value that is named a password.
 const DISTINCTIVE_LENGTH: usize = 12;
+/// The words by which the names of keys and variables are recognized.
+const PASSWORD_WORDS: &[&str] = &["pass", "pwd"];
+const USER_WORDS: &[&str] = &["user"];
 /// The characters that surround a value in configuration files and connection strings.
 const DELIMITERS: &[char] = &[' ', '\t', '\r', '\n', '"', '\'', '=', ':', ';', ',', '&', '@', '<', '>'];
 /// All characters except RFC 3986's unreserved ones.
@@ -144,14 +147,20 @@ impl Database<'_> {
 
     /// Updates the values of another object that repeat a former password, and then the user name that goes with it.
     fn update_repetitions(&self, object: &mut Value) {
-        if !self.former.is_empty() && rewrite(object, &|name, text| self.update_passwords(name, text)) {
-            rewrite(object, &|name, text| self.successor_of_user(text).filter(|_| mentions(name, &["user"])));
+        if self.former.is_empty() {
+            return;
+        }
+        let replaced = rewrite(object, &|name, text| self.update_passwords(name, text));
+        if !replaced.is_empty() {
+            let names = named_values(object).into_iter().map(|(name, _)| name).collect();
+            let users = users_of(&replaced, &names);
+            rewrite(object, &|name, text| self.successor_of_user(text).filter(|_| users.contains(name)));
         }
     }
 
     fn update_passwords(&self, name: &str, text: &str) -> Option<String> {
         let whole = text.trim_end_matches('\n');
-        let is_password = whole.len() >= DISTINCTIVE_LENGTH || mentions(name, &["pass", "pwd"]);
+        let is_password = whole.len() >= DISTINCTIVE_LENGTH || prefix(name, PASSWORD_WORDS).is_some();
         if is_password && let Some(current) = self.successor(whole) {
             return Some(text.replacen(whole, &current, 1));
         }
@@ -192,26 +201,42 @@ impl Database<'_> {
     }
 }
 
-fn mentions(name: &str, words: &[&str]) -> bool {
-    let name = name.to_lowercase();
-    words.iter().any(|word| name.contains(word))
+/// Returns the part of a name before the last of these words, in lower case: `pg_` for `PG_PASSWORD`.
+fn prefix(name: &str, words: &[&str]) -> Option<String> {
+    let mut name = name.to_lowercase();
+    name.truncate(words.iter().filter_map(|word| name.rfind(word)).max()?);
+    Some(name)
+}
+
+/// Returns the names of the users that go with the `replaced` passwords: those with the same prefix, or else the only
+/// one, unless that has a password of its own.
+fn users_of<'n>(replaced: &BTreeSet<String>, names: &'n BTreeSet<String>) -> BTreeSet<&'n str> {
+    let has_password_in = |passwords: &BTreeSet<String>, user: &str| {
+        passwords.iter().any(|password| prefix(password, PASSWORD_WORDS) == prefix(user, USER_WORDS))
+    };
+    // The later word decides, as in `DB_USER_PASSWORD`.
+    let is_user = |name: &&str| prefix(name, USER_WORDS) > prefix(name, PASSWORD_WORDS);
+    let mut users: BTreeSet<&str> = names.iter().map(String::as_str).filter(is_user).collect();
+    let is_only = users.len() == 1;
+    users.retain(|user| has_password_in(replaced, user) || (is_only && !has_password_in(names, user)));
+    users
 }
 
 /// Returns the new text for a name and its value, if it may have one.
 type Rewriter<'a> = dyn Fn(&str, &str) -> Option<String> + 'a;
 
-/// Rewrites the values of a Secret or ConfigMap, or the variables of a pod template. Returns whether any has changed.
-fn rewrite(object: &mut Value, rewriter: &Rewriter<'_>) -> bool {
+/// Rewrites the values of a Secret or ConfigMap, or the variables of a pod template. Returns the changed names.
+fn rewrite(object: &mut Value, rewriter: &Rewriter<'_>) -> BTreeSet<String> {
     let is_secret = kind(object) == "Secret";
-    let mut has_changed = false;
+    let mut changed = BTreeSet::new();
     for (name, value) in named_values(object) {
         let text = if is_secret { decode(value) } else { value.as_str().map(str::to_owned) };
         let Some(text) = text else { continue };
         let Some(updated) = rewriter(&name, &text).filter(|updated| *updated != text) else { continue };
         *value = if is_secret { BASE64_STANDARD.encode(updated) } else { updated }.into();
-        has_changed = true;
+        changed.insert(name);
     }
-    has_changed
+    changed
 }
 
 fn named_values(object: &mut Value) -> Vec<(String, &mut Value)> {

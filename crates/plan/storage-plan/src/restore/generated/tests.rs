@@ -96,6 +96,30 @@ fn other_objects_get_the_current_login_also_without_the_saved_secret() {
 }
 
 #[test]
+fn user_names_of_other_services_stay() {
+    let login = |user, password| {
+        credentials("db-credentials", "app: a", &[("username", user), ("password", password)])
+    };
+    for (password, own_user, others) in [
+        ("PG_PASSWORD", Some("PG_USER"), &["REDIS_USER"][..]),
+        ("password", Some("username"), &["smtp-username"]),
+        ("DB_USER_PASSWORD", Some("DB_USER"), &[]),
+        ("PG_PASSWORD", None, &["REDIS_USER", "REDIS_PASSWORD"]),
+        ("PG_PASSWORD", None, &["REDIS_USER", "SMTP_USER"]),
+    ] {
+        let application = |user, value| {
+            let mut entries = vec![(password, value)];
+            entries.extend(own_user.map(|name| (name, user)));
+            entries.extend(others.iter().map(|name| (*name, "app")));
+            [secret("web", &entries)]
+        };
+        let mut objects = application("app", LEAKED);
+        keep_current(&world_with(&login("app2", "new")), "ns", &[login("app", LEAKED)], &mut objects);
+        assert_eq!(objects, application("app2", "new"), "{password} {others:?}");
+    }
+}
+
+#[test]
 fn a_deleted_namespace_returns_with_the_last_password_of_its_own_database() {
     let login =
         |password| credentials("db-credentials", "app: a", &[("username", "app"), ("password", password)]);
