@@ -4,7 +4,9 @@ use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::meta::ObjectExt;
 use apimachinery::ordinals::ReservedOrdinals;
 use apimachinery::quantity::Quantity;
-use apimachinery::value::items;
+use codec::Codec;
+use k8s_openapi::api::core::v1::Pod;
+use plan_core::pods::writes_to;
 use serde_json::{Value, json};
 
 use crate::state::ANNOTATION;
@@ -226,13 +228,9 @@ impl Claim {
 
     /// Returns whether the containers of a pod spec can write to the PVC through a volume that names it.
     pub fn is_writable_in(&self, pod_spec: &Value) -> bool {
-        let containers = items(&pod_spec["containers"]).iter().chain(items(&pod_spec["initContainers"]));
-        let mut mounts = containers.flat_map(|container| items(&container["volumeMounts"]));
-        mounts.any(|mount| {
-            let volume = items(&pod_spec["volumes"]).iter().find(|volume| volume["name"] == mount["name"]);
-            let source = volume.map_or(&Value::Null, |volume| &volume["persistentVolumeClaim"]);
-            source["claimName"] == *self.name && source["readOnly"] != true && mount["readOnly"] != true
-        })
+        let pod = Pod::read(json!({"metadata": {}, "spec": pod_spec}).into());
+        // A spec that cannot be parsed may write.
+        pod.ok().is_none_or(|pod| writes_to(&pod, &self.name))
     }
 
     /// Returns whether the PVC is a shared one that the StatefulSet only reads.

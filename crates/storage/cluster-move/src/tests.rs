@@ -82,6 +82,18 @@ fn undo_returns_the_volumes_that_the_destination_may_have_written() {
 }
 
 #[test]
+fn undo_returns_a_shared_block_volume() {
+    let (mut source, mut destination) =
+        (side("a", Some(Phase::Moved), 0), side("b", Some(Phase::Arrived), 2));
+    for site in [&mut source, &mut destination] {
+        let container = &mut set_of(site)["spec"]["template"]["spec"]["containers"][0];
+        container["volumeMounts"] = json!([]);
+        container["volumeDevices"] = json!([{"name": "shared", "devicePath": "/dev/shared"}]);
+    }
+    assert!(returning(&plan_undo(&source, &destination, false)).contains(&"photos"));
+}
+
+#[test]
 fn source_never_starts_on_partly_overwritten_data() {
     let (mut source, destination) = (side("a", Some(Phase::Moved), 0), side("b", Some(Phase::Receiving), 0));
     let saved = Saved::Snapshot("before".to_owned());

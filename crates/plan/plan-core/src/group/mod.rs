@@ -18,6 +18,8 @@ use crate::objects::{annotation, name};
 use crate::operator::ResourceRef;
 use crate::phases::claim_phase;
 use crate::pod_owners::PodOwner;
+use crate::pods::is_written;
+use crate::references::is_used;
 use crate::workload::{Workload, WorkloadRef};
 use crate::world::World;
 use graph::{Graph, Vertex};
@@ -119,15 +121,9 @@ pub fn of_writers(world: &World, namespace: &str) -> Vec<Group> {
 
 /// Returns whether a pod has a PVC only as a read-only volume, or only in read-only mounts.
 pub fn only_reads(spec: &PodSpec, claim: &str) -> bool {
-    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let has_read_only_mounts = |volume: &str| {
-        let mounts = containers().flat_map(|container| container.volume_mounts.iter().flatten());
-        let mut mounts = mounts.filter(|mount| mount.name == volume).peekable();
-        mounts.peek().is_some() && mounts.all(|mount| mount.read_only == Some(true))
-    };
     let volumes = spec.volumes.iter().flatten().filter_map(|volume| {
         let source = volume.persistent_volume_claim.as_ref().filter(|source| source.claim_name == claim)?;
-        Some(source.read_only == Some(true) || has_read_only_mounts(&volume.name))
+        Some(!is_written(spec, volume) && (source.read_only == Some(true) || is_used(spec, &volume.name)))
     });
     volumes.reduce(|all, one| all && one).unwrap_or(false)
 }
