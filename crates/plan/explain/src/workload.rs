@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use plan_core::objects::{is_terminating, name, namespace};
 use plan_core::pods::{claim_names, container_statuses, is_running_and_ready, stuck_reason};
-use plan_core::replacement::{Unprepared, shares_files};
+use plan_core::replacement::{Unprepared, has_both_pods, shares_files};
 use plan_core::storage::consumers::consumers;
 use plan_core::update_hold::has_served;
 use plan_core::workload::Workload;
@@ -11,6 +11,16 @@ use storage_plan::update::history;
 use storage_plan::update::preparation::Request;
 
 use super::{Cause, Explainer, Fix, Remedy, container, namespace_flag, references};
+
+/// Advises a restart, whose rollout stops both pods before it creates another.
+fn stop_old_pod_fix(workload: Workload<'_>) -> Fix {
+    let flag = namespace_flag(workload.namespace());
+    Fix::run(
+        Remedy::RestartRollout,
+        "the old pod keeps running until the new one is Ready; if the new one needs the volume for itself, replace both",
+        format!("stead rollout restart {}{flag}", workload.reference().argument()),
+    )
+}
 
 impl Explainer<'_> {
     /// Explains a Deployment from its planner, with the advice to undo a stuck rollout.
@@ -21,6 +31,9 @@ impl Explainer<'_> {
         let is_paused = deployment.spec.as_ref().is_some_and(|spec| spec.paused == Some(true));
         if cause.is_stuck() && !is_paused && self.has_stuck_update(workload) {
             cause.fix = Some(cause.fix.take().unwrap_or_default().then(self.undo_fix(workload)));
+        }
+        if cause.is_stuck() && !is_paused && has_both_pods(self.world, deployment) {
+            cause.fix = Some(cause.fix.take().unwrap_or_default().then(stop_old_pod_fix(workload)));
         }
         let blocked =
             Unprepared::of(self.world, workload).filter(|update| !is_paused && update.obstacle().is_some());

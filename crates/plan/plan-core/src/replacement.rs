@@ -56,6 +56,27 @@ pub fn stops_old_pod_first(world: &World, deployment: &Deployment) -> bool {
         && written_claim_without(world, workload, &["ReadWriteMany"]).is_some()
 }
 
+/// Returns whether an update of such a Deployment has both pods already, because an earlier release or another strategy
+/// began it. It ends as upstream's would: the new pod may be failing, and the old one may be the only one that serves.
+pub fn has_both_pods(world: &World, deployment: &Deployment) -> bool {
+    let sets = world.replica_sets.owned_by(&deployment.metadata);
+    sets.filter(|set| has_replicas(set)).count() > 1
+        && stops_old_pod_first(world, deployment)
+        && next_set(world, deployment).is_some_and(has_replicas)
+}
+
+fn has_replicas(set: &ReplicaSet) -> bool {
+    set.spec.as_ref().is_some_and(|spec| spec.replicas != Some(0))
+}
+
+/// Returns the ReplicaSet of a Deployment's current template.
+fn next_set<'w>(world: &'w World, deployment: &'w Deployment) -> Option<&'w ReplicaSet> {
+    let workload = Workload::Deployment(deployment);
+    let template = workload.template()?;
+    let newest = workload.revisions(world).into_iter().rfind(|revision| revision.has_template(template))?;
+    world.replica_sets.get(workload.namespace(), name(newest.metadata)).map(|set| &**set)
+}
+
 /// An update that would stop a running pod, and that lacks the condition [`PREPARED`].
 pub struct Unprepared<'w> {
     /// The pod that keeps running.
@@ -71,16 +92,11 @@ impl<'w> Unprepared<'w> {
         if !stops_old_pod_first(world, deployment) {
             return None;
         }
-        let template = workload.template()?;
-        let newest = workload.revisions(world).into_iter().rfind(|revision| revision.has_template(template));
-        let next =
-            newest.and_then(|revision| world.replica_sets.get(workload.namespace(), name(revision.metadata)));
-        let next = next.map(|set| &**set);
-        let is_old = |set: &ReplicaSet| {
-            next.is_none_or(|next| next.metadata.uid != set.metadata.uid)
-                && set.spec.as_ref().is_some_and(|spec| spec.replicas != Some(0))
-        };
-        let old_sets = world.replica_sets.owned_by(&deployment.metadata).filter(|set| is_old(set));
+        let next = next_set(world, deployment);
+        if next.is_some_and(has_replicas) {
+            return None;
+        }
+        let old_sets = world.replica_sets.owned_by(&deployment.metadata).filter(|set| has_replicas(set));
         let mut old_pods = old_sets.flat_map(|set| world.pods.owned_by(&set.metadata));
         let old_pod = old_pods.find(|pod| phase(pod) == "Running" && !is_terminating(&pod.metadata))?;
         let is_prepared = next.and_then(prepared).is_some_and(|condition| condition.status == "True");

@@ -24,7 +24,7 @@ use plan_core::cause::HoldWait;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{controller_of, is_terminating, name, namespace, selector, uid};
 use plan_core::pods::availability_summary;
-use plan_core::replacement::stops_old_pod_first;
+use plan_core::replacement::{has_both_pods, stops_old_pod_first};
 use plan_core::update_hold::{self, PendingUpdate};
 use plan_core::workload::Workload;
 use plan_core::{Key, KindName, Object, Plan, Planner, World};
@@ -148,7 +148,7 @@ fn plan_deployment(world: &World, deployment: &Deployment, now: Timestamp) -> Pl
     } else {
         if rollout.is_recreate() {
             recreate::step(&mut rollout, &mut plan);
-        } else if stops_old_pod_first(world, deployment) {
+        } else if stops_old_pod_first(world, deployment) && !has_both_pods(world, deployment) {
             replace::step(&mut rollout, &mut plan);
         } else {
             rolling_update::step(&mut rollout);

@@ -161,3 +161,43 @@ fn pod_that_has_not_started_is_replaced_without_a_check() {
     set_deployment_image(&mut sim, "web:2");
     assert_eq!(pods(&sim), "-web:1");
 }
+
+/// Returns a rollout whose new pod crashes beside the old one, as release 0.5 could leave it.
+fn stalled_with_both_pods() -> Sim {
+    let mut sim = running(&["unavailable=0"], "ReadWriteOnce", false);
+    sim.edit("Deployment", "web", |deployment| {
+        deployment["spec"]["template"]["spec"]["containers"][0] =
+            json!({"name": "web", "image": "web:2", "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+    });
+    sim.settle();
+    super::perform(&mut sim, "crash 2");
+    sim.edit("Deployment", "web", |deployment| {
+        deployment["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"] = "25%".into();
+    });
+    sim.settle();
+    sim
+}
+
+#[test]
+fn rollout_that_has_both_pods_keeps_the_one_that_serves() {
+    let mut sim = stalled_with_both_pods();
+    assert_eq!(pods(&sim), "web:1 web:2");
+    assert_eq!(preparation::awaited(&sim.world).count(), 0);
+    let explanation = why(&sim, "deploy/web");
+    assert!(explanation.contains("the old pod keeps running until the new one is Ready"), "{explanation}");
+    super::perform(&mut sim, "ready 2");
+    sim.settle();
+    assert_eq!(pods(&sim), "-web:1 web:2");
+
+    let mut sim = stalled_with_both_pods();
+    let first = web(&sim).revisions(&sim.world).remove(0).template;
+    sim.edit("Deployment", "web", |deployment| deployment["spec"]["template"] = json!(first));
+    sim.settle();
+    assert_eq!(pods(&sim), "-web:2 web:1");
+
+    let mut sim = stalled_with_both_pods();
+    set_deployment_image(&mut sim, "web:3");
+    check(&mut sim);
+    assert_eq!(pods(&sim), "-web:1 -web:2");
+    assert_eq!(run_pods(&mut sim), "web:3");
+}
