@@ -26,22 +26,26 @@ const POD_CREATOR: &str = "system:serviceaccount:kube-system:replicaset-controll
 /// The delays between the checks of one update.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 
-/// Returns the uids of the ReplicaSets to check.
-fn awaited(world: &World) -> BTreeSet<String> {
-    preparation::awaited(world).filter_map(|update| Some(uid(&update.next?.metadata).to_owned())).collect()
+/// The uid of a ReplicaSet and the generation of its Deployment, so that a change does not wait for the backoff.
+type CheckKey = (String, i64);
+
+/// Returns the ReplicaSets to check.
+fn awaited(world: &World) -> BTreeSet<CheckKey> {
+    let updates = preparation::awaited(world);
+    updates.filter_map(|update| Some((uid(&update.next?.metadata).to_owned(), update.generation))).collect()
 }
 
 /// Runs one task for each waiting update, so that a slow pull delays no other.
 pub(crate) async fn run(cx: Arc<Context>) {
     let mut tasks = JoinSet::new();
-    let mut running = BTreeMap::<String, AbortHandle>::new();
+    let mut running = BTreeMap::<CheckKey, AbortHandle>::new();
     loop {
         let changed = |world: &World| Some(awaited(world)).filter(|sets| !sets.iter().eq(running.keys()));
         let sets = cx.wait_for(changed).await;
         running.iter().filter(|(set, _)| !sets.contains(*set)).for_each(|(_, task)| task.abort());
         running.retain(|set, _| sets.contains(set));
         for set in sets {
-            running.entry(set.clone()).or_insert_with(|| tasks.spawn(prepare(Arc::clone(&cx), set)));
+            running.entry(set.clone()).or_insert_with(|| tasks.spawn(prepare(Arc::clone(&cx), set.0)));
         }
         while tasks.try_join_next().is_some() {}
     }
@@ -58,7 +62,7 @@ async fn prepare(cx: Arc<Context>, set: String) {
         let request = cx.wait_for(find).await;
         let obstacle = check(&cx, &request).await.err();
         let target = object_ref(&request.next);
-        if let Err(error) = cx.patch_status(&target, preparation::status(obstacle.as_deref())).await {
+        if let Err(error) = cx.patch_status(&target, request.status(obstacle.as_deref())).await {
             tracing::warn!("cannot record the check of replicaset/{}: {error}", target.name);
         }
         sleep(backoff.next_delay()).await;

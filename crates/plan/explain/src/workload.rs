@@ -36,7 +36,7 @@ impl Explainer<'_> {
             cause.fix = Some(cause.fix.take().unwrap_or_default().then(stop_old_pod_fix(workload)));
         }
         let blocked =
-            Unprepared::of(self.world, workload).filter(|update| !is_paused && update.obstacle().is_some());
+            Unprepared::of(self.world, workload).filter(|update| !is_paused && update.obstacle.is_some());
         if let Some(request) = blocked.as_ref().and_then(Request::of) {
             cause = cause.because(references::missing(self.world, &request.new_pod()));
         }

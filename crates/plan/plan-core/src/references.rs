@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Container, KeyToPath, PodSpec, Volume};
 
+use crate::configuration;
 use crate::world::World;
 
 /// A pod's reference to an object: kind, name and optional key.
@@ -12,6 +13,18 @@ pub fn missing_object(world: &World, namespace: &str, spec: &PodSpec) -> Option<
     let (kind, name, _) = required(spec)
         .find(|(kind, name, _)| !world.is_hidden(kind) && world.find(kind, namespace, name).is_none())?;
     Some(format!("{}/{name}", kind.to_lowercase()))
+}
+
+/// Describes the first required object or key that does not exist, as a clause.
+pub fn describe_missing(world: &World, namespace: &str, spec: &PodSpec) -> Option<String> {
+    required(spec).filter(|(kind, ..)| !world.is_hidden(kind)).find_map(|(kind, object, key)| {
+        let resource = kind.to_lowercase();
+        let Some(entries) = configuration::entries(world, namespace, (resource.as_str(), object)) else {
+            return Some(format!("{resource}/{object} does not exist"));
+        };
+        key.filter(|key| !entries.contains_key(key))
+            .map(|key| format!("{resource}/{object} has no key {key:?}"))
+    })
 }
 
 /// Returns the references of all containers and of the volumes that they use.

@@ -12,11 +12,12 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::objects::{controller_of, is_terminating, label, name, namespace};
 use crate::pods::{is_written, phase};
+use crate::references::describe_missing;
 use crate::workload::{POD_TEMPLATE_HASH, Workload};
 use crate::world::World;
 
 /// The condition of a ReplicaSet without replicas whose pod could start in place of the running one. If it is false,
-/// its message has the obstacle.
+/// its message has the obstacle. It counts only while its reason is that of the Deployment ([`check_reason`]).
 pub const PREPARED: &str = "stead.dev/Prepared";
 
 /// Returns the PVCs that a container can write to.
@@ -83,6 +84,10 @@ pub struct Unprepared<'w> {
     pub old_pod: &'w Pod,
     /// The ReplicaSet of the new template, once it exists.
     pub next: Option<&'w ReplicaSet>,
+    /// The reason why the new pod could not start, if one has been found.
+    pub obstacle: Option<String>,
+    /// The generation of the Deployment.
+    pub generation: i64,
 }
 
 impl<'w> Unprepared<'w> {
@@ -99,18 +104,27 @@ impl<'w> Unprepared<'w> {
         let old_sets = world.replica_sets.owned_by(&deployment.metadata).filter(|set| has_replicas(set));
         let mut old_pods = old_sets.flat_map(|set| world.pods.owned_by(&set.metadata));
         let old_pod = old_pods.find(|pod| phase(pod) == "Running" && !is_terminating(&pod.metadata))?;
-        let is_prepared = next.and_then(prepared).is_some_and(|condition| condition.status == "True");
-        (!is_prepared).then_some(Self { old_pod, next })
-    }
-
-    /// Returns the reason why the new pod could not start, if the leader has found one.
-    pub fn obstacle(&self) -> Option<&'w str> {
-        prepared(self.next?)?.message.as_deref()
+        let generation = deployment.metadata.generation.unwrap_or_default();
+        let obstacle = match next.and_then(|next| check_result(next, generation)) {
+            // The update can wait for its snapshot for days after the check.
+            Some(result) if result.status == "True" => {
+                Some(describe_missing(world, workload.namespace(), workload.pod_spec()?)?)
+            }
+            result => result.and_then(|result| result.message.clone()),
+        };
+        Some(Self { old_pod, next, obstacle, generation })
     }
 }
 
-fn prepared(set: &ReplicaSet) -> Option<&ReplicaSetCondition> {
-    set.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == PREPARED)
+/// Returns the reason of the condition [`PREPARED`] for a generation of the Deployment.
+pub fn check_reason(generation: i64) -> String {
+    format!("Generation{generation}")
+}
+
+fn check_result(set: &ReplicaSet, generation: i64) -> Option<&ReplicaSetCondition> {
+    let mut conditions = set.status.as_ref()?.conditions.iter().flatten();
+    conditions
+        .find(|condition| condition.type_ == PREPARED && condition.reason == Some(check_reason(generation)))
 }
 
 /// Returns whether two pods are replicas of one Deployment, ReplicaSet or ReplicationController, and write to one PVC.

@@ -98,6 +98,12 @@ impl Planner for DeploymentPlanner {
                 let users = world.deployments.sharing(namespace(&claim.metadata), name(&claim.metadata));
                 users.map(|deployment| Key::from_meta(&deployment.metadata)).collect()
             }
+            // The old pod of a held update keeps running while the new one lacks any of them.
+            Object::ConfigMap(_) | Object::Secret(_) => {
+                let deployments = world.deployments.in_namespace(namespace(object.metadata()));
+                let held = deployments.filter(|deployment| update_hold::hold_of(deployment).is_some());
+                held.map(|deployment| Key::from_meta(&deployment.metadata)).collect()
+            }
             Object::Namespace(ns) => {
                 let deployments = world.deployments.in_namespace(name(&ns.metadata));
                 deployments.map(|deployment| Key::from_meta(&deployment.metadata)).collect()

@@ -27,10 +27,10 @@ pub(super) fn step(rollout: &mut Rollout<'_>, plan: &mut Plan) {
 /// Reports why the old pod keeps running.
 pub(super) fn report(rollout: &Rollout<'_>, update: &Unprepared<'_>, plan: &mut Plan) {
     let deployment = rollout.deployment;
-    let Some(obstacle) = update.obstacle() else {
+    let Some(obstacle) = update.obstacle.clone() else {
         return plan.wait(deployment, deployment, update_hold::reasons::PREPARING, RolloutWait::NewPodImages);
     };
-    let cause = RolloutWait::NewPodCannotStart { obstacle: obstacle.to_owned() };
+    let cause = RolloutWait::NewPodCannotStart { obstacle };
     plan.wait(deployment, deployment, update_hold::reasons::CANNOT_START, cause);
     plan.suggest_fix(SuggestedFix::CorrectTemplate);
 }

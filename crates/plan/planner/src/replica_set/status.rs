@@ -70,7 +70,7 @@ fn status(view: &ReplicaSetView<'_, impl Replicated>) -> ReplicaSetStatus {
         conditions = conditions
             .map(|existing| existing.into_iter().filter(|existing| !is_failure(existing)).collect());
     }
-    // A later return to this template needs another check.
+    // The check is only about a pod that has not been created.
     if let Some(existing) = conditions.as_mut().filter(|_| replicas(&**view.set) > 0) {
         existing.retain(|existing| existing.type_ != PREPARED);
     }

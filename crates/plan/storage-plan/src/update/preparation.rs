@@ -13,12 +13,12 @@ use plan_core::objects::{controller_ref, name, namespace};
 use plan_core::pods::node_name;
 use plan_core::quota::tracker::{EXCEEDED, QuotaTracker};
 use plan_core::quota::usage::{QuotaAmounts, QuotaItem};
-use plan_core::replacement::{PREPARED, Unprepared};
+use plan_core::replacement::{PREPARED, Unprepared, check_reason};
 use plan_core::scheduling::cluster::Cluster;
 use plan_core::scheduling::volumes::pod_claims;
 use plan_core::scheduling::{SCHEDULER_NAME, priority};
 use plan_core::workload::Workload;
-use plan_core::{World, configuration, references, update_hold};
+use plan_core::{World, references, update_hold};
 use serde_json::{Value, json};
 
 use crate::restore::quota::pods_and_claims;
@@ -30,6 +30,8 @@ pub struct Request {
     pub next: ReplicaSet,
     /// The pod that the new one replaces.
     pub old_pod: Pod,
+    /// The generation of the Deployment.
+    pub generation: i64,
 }
 
 /// Returns the updates that wait for the leader's check.
@@ -42,7 +44,11 @@ pub fn awaited(world: &World) -> impl Iterator<Item = Unprepared<'_>> {
 impl Request {
     /// Returns the request for an update whose ReplicaSet exists.
     pub fn of(update: &Unprepared<'_>) -> Option<Self> {
-        Some(Self { next: update.next?.clone(), old_pod: update.old_pod.clone() })
+        Some(Self {
+            next: update.next?.clone(),
+            old_pod: update.old_pod.clone(),
+            generation: update.generation,
+        })
     }
 
     /// Returns the new pod before admission.
@@ -57,12 +63,13 @@ impl Request {
         };
         Pod { metadata, spec: template.spec, status: None }
     }
-}
 
-/// Returns the status of a ReplicaSet that has been checked.
-pub fn status(obstacle: Option<&str>) -> Value {
-    let status = if obstacle.is_some() { "False" } else { "True" };
-    json!({"conditions": [{"type": PREPARED, "status": status, "message": obstacle}]})
+    /// Returns the status of the ReplicaSet after the check.
+    pub fn status(&self, obstacle: Option<&str>) -> Value {
+        let status = if obstacle.is_some() { "False" } else { "True" };
+        let reason = check_reason(self.generation);
+        json!({"conditions": [{"type": PREPARED, "status": status, "reason": reason, "message": obstacle}]})
+    }
 }
 
 /// Returns the message of a quota that `pod` would exceed even without `old_pod`.
@@ -85,14 +92,8 @@ pub fn exceeded_quota(world: &World, pod: &Pod, old_pod: &Pod, now: Timestamp) -
 pub fn select_node(world: &World, pod: &Pod, old_pod: &Pod) -> Result<String, String> {
     let mut pod = pod.clone();
     let spec = pod.spec.get_or_insert_default();
-    for (kind, object, key) in references::required(spec) {
-        let resource = kind.to_lowercase();
-        let entries =
-            configuration::entries(world, namespace(&old_pod.metadata), (resource.as_str(), object))
-                .ok_or_else(|| format!("{resource}/{object} does not exist"))?;
-        if let Some(key) = key.filter(|key| !entries.contains_key(key)) {
-            return Err(format!("{resource}/{object} has no key {key:?}"));
-        }
+    if let Some(missing) = references::describe_missing(world, namespace(&old_pod.metadata), spec) {
+        return Err(missing);
     }
     // Their PVCs are created together with the pod.
     spec.volumes.get_or_insert_default().retain(|volume| volume.ephemeral.is_none());

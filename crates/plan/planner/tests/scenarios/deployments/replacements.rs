@@ -33,7 +33,7 @@ fn check(sim: &mut Sim) {
     let update = preparation::awaited(&sim.world).next().expect("an update");
     let request = Request::of(&update).expect("a ReplicaSet");
     let obstacle = preparation::select_node(&sim.world, &request.new_pod(), &request.old_pod).err();
-    let conditions = preparation::status(obstacle.as_deref())["conditions"].take();
+    let conditions = request.status(obstacle.as_deref())["conditions"].take();
     sim.edit("ReplicaSet", name(&request.next.metadata), |set| set["status"]["conditions"] = conditions);
     sim.settle();
 }
@@ -150,6 +150,51 @@ fn snapshot_is_taken_after_the_check_and_before_the_old_pod_stops() {
     sim.settle();
     end_snapshot(&mut sim, "Completed");
     assert_eq!(pods(&sim), "-web:1");
+    assert_eq!(run_pods(&mut sim), "web:2");
+}
+
+#[test]
+fn check_is_repeated_when_the_template_returns() {
+    let mut sim = running(&[], "ReadWriteOnce", false);
+    protect(&mut sim);
+    set_deployment_image(&mut sim, "web:2");
+    check(&mut sim);
+    end_snapshot(&mut sim, "Failed");
+    set_deployment_image(&mut sim, "web:1");
+    set_deployment_image(&mut sim, "web:2");
+    assert_eq!((preparation::awaited(&sim.world).count(), pods(&sim).as_str()), (1, "web:1"));
+}
+
+#[test]
+fn secret_that_is_deleted_after_the_check_keeps_the_old_pod() {
+    let mut sim = running(&[], "ReadWriteOnce", false);
+    protect(&mut sim);
+    let secret =
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "key", "namespace": "default"}});
+    sim.create_object(secret.clone());
+    sim.edit("Deployment", "web", |deployment| {
+        deployment["spec"]["template"]["spec"]["containers"][0]["envFrom"] =
+            json!([{"secretRef": {"name": "key"}}]);
+    });
+    sim.settle();
+    check(&mut sim);
+    sim.remove("Secret", "key", &[]);
+    sim.settle();
+    assert!(why(&sim, "deploy/web").contains("secret/key does not exist"), "{}", why(&sim, "deploy/web"));
+    end_snapshot(&mut sim, "Completed");
+    assert_eq!(pods(&sim), "web:1");
+    sim.create_object(secret);
+    sim.settle();
+    assert_eq!(pods(&sim), "-web:1");
+}
+
+#[test]
+fn change_while_the_old_pod_terminates_needs_no_check() {
+    let mut sim = running(&[], "ReadWriteOnce", false);
+    set_deployment_image(&mut sim, "web:2");
+    check(&mut sim);
+    sim.edit("Deployment", "web", |deployment| deployment["spec"]["revisionHistoryLimit"] = 5.into());
+    sim.settle();
     assert_eq!(run_pods(&mut sim), "web:2");
 }
 
