@@ -8,7 +8,7 @@ use codec::Codec;
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::pod_actions::is_terminal;
 use parking_lot::Mutex;
-use plan_core::replacement::shares_files;
+use plan_core::replacement::order::shares_files;
 use plan_core::{Change, Key, Object, World};
 use runtime::SandboxStatus;
 use serde_json::json;
@@ -310,8 +310,8 @@ fn is_name_in_use(workers: &HashMap<String, Arc<Handle>>, handle: &Handle) -> bo
     workers.values().any(|other| other.key == handle.key && other.uid != handle.uid)
 }
 
-/// Returns whether a deleted replica of the pod's workload may still write to one of its PVCs. If another replica keeps
-/// running there, the application shares its files anyway.
+/// Returns whether a deleted replica of the pod's workload may still write to one of its volumes. If another replica
+/// keeps running there, the application shares its files anyway.
 fn is_claim_in_use(workers: &HashMap<String, Arc<Handle>>, handle: &Handle) -> bool {
     let pod = handle.pod();
     let others = workers.values().filter(|other| other.uid != handle.uid);

@@ -2,9 +2,8 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use plan_core::objects::{is_terminating, name, namespace};
-use plan_core::pods::{claim_names, container_statuses, is_running_and_ready, stuck_reason};
-use plan_core::replacement::{Unprepared, has_both_pods, shares_files};
-use plan_core::storage::consumers::consumers;
+use plan_core::pods::{container_statuses, is_running_and_ready, is_terminal, node_name, stuck_reason};
+use plan_core::replacement::order::{Unprepared, has_both_pods, shares_files};
 use plan_core::update_hold::has_served;
 use plan_core::workload::Workload;
 use storage_plan::update::history;
@@ -54,16 +53,21 @@ impl Explainer<'_> {
             && pods.any(|pod| active.has_created(pod) && stuck_reason(pod, self.now).is_some())
     }
 
-    /// Explains a pod that its node holds back, because the replica that it replaces still writes to its PVC.
+    /// Explains a pod that its node holds back, because the replica that it replaces still writes to its volume.
     pub(crate) fn terminating_replica(&mut self, pod: &Pod) -> Option<Cause> {
         let (world, ns) = (self.world, namespace(&pod.metadata));
         if container_statuses(pod).any(container::has_run) {
             return None;
         }
-        let is_predecessor = |other: &&Pod| is_terminating(&other.metadata) && shares_files(pod, other);
-        let old = claim_names(pod).find_map(|claim| consumers(world, ns, &claim).find(is_predecessor))?;
+        let old = world.pods.in_namespace(ns).find(|other| {
+            is_terminating(&other.metadata)
+                && !is_terminal(other)
+                && node_name(other).is_some_and(|node| node_name(pod).is_none_or(|own| own == node))
+                && shares_files(pod, other)
+        })?;
         let (new, old) = (name(&pod.metadata), name(&old.metadata));
-        let text = format!("pod/{new} starts once pod/{old}, which writes to the same PVC, has terminated");
+        let text =
+            format!("pod/{new} starts once pod/{old}, which writes to the same volume, has terminated");
         Some(Cause::expected(text).because([self.explain_object("Pod", ns, old)]))
     }
 

@@ -2,7 +2,7 @@
 
 use plan_core::identity::object_ref;
 use plan_core::objects::{annotation, name};
-use plan_core::replacement::Unprepared;
+use plan_core::replacement::order::Unprepared;
 use plan_core::update_hold::{PendingUpdate, SERVED, is_rolled_out};
 use plan_core::{Action, Plan};
 use serde_json::json;

@@ -24,7 +24,7 @@ use plan_core::cause::HoldWait;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{controller_of, is_terminating, name, namespace, selector, uid};
 use plan_core::pods::availability_summary;
-use plan_core::replacement::{has_both_pods, stops_old_pod_first};
+use plan_core::replacement::order::{has_both_pods, stops_old_pod_first};
 use plan_core::update_hold::{self, PendingUpdate};
 use plan_core::workload::Workload;
 use plan_core::{Key, KindName, Object, Plan, Planner, World};

@@ -1,7 +1,7 @@
-//! The rolling update of one replica that writes to a `ReadWriteOnce` PVC ([`plan_core::replacement`]).
+//! The rolling update of one replica that writes to a `ReadWriteOnce` PVC or a `hostPath` ([`plan_core::replacement`]).
 
 use plan_core::cause::RolloutWait;
-use plan_core::replacement::Unprepared;
+use plan_core::replacement::order::Unprepared;
 use plan_core::update_hold::{self, is_rolled_out};
 use plan_core::workload::Workload;
 use plan_core::{Plan, SuggestedFix};

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use plan_core::numbers::{self, time, unless_zero};
 use plan_core::objects::{is_terminating, label};
 use plan_core::pods::{is_ready, is_terminal};
-use plan_core::replacement::PREPARED;
+use plan_core::replacement::order::PREPARED;
 use plan_core::world::to_value;
 use plan_core::{Action, Plan, RejectedWrite};
 

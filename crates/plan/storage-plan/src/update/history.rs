@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use plan_core::World;
 use plan_core::objects::{annotation, is_terminating, uid};
 use plan_core::pods::{container_statuses, is_running_and_ready};
-use plan_core::replacement::Unprepared;
+use plan_core::replacement::order::Unprepared;
 use plan_core::update_hold::{HELD, PendingUpdate, has_served};
 use plan_core::workload::{Revision, Workload};
 

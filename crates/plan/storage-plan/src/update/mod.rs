@@ -19,7 +19,7 @@ use apimachinery::annotations::{SKIP_SNAPSHOT, SNAPSHOT_BEFORE_UPDATE};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{annotation, is_terminating, label, name, namespace};
-use plan_core::replacement::Unprepared;
+use plan_core::replacement::order::Unprepared;
 use plan_core::update_hold::{self, PendingUpdate, SNAPSHOT_TIMEOUT};
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Action, EventType, Key, Object, Plan, Planner, RejectedWrite, World};

@@ -13,7 +13,7 @@ use plan_core::objects::{controller_ref, name, namespace};
 use plan_core::pods::node_name;
 use plan_core::quota::tracker::{EXCEEDED, QuotaTracker};
 use plan_core::quota::usage::{QuotaAmounts, QuotaItem};
-use plan_core::replacement::{PREPARED, Unprepared, check_reason};
+use plan_core::replacement::order::{PREPARED, Unprepared, check_reason};
 use plan_core::scheduling::cluster::Cluster;
 use plan_core::scheduling::volumes::pod_claims;
 use plan_core::scheduling::{SCHEDULER_NAME, priority};

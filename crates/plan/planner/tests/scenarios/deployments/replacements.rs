@@ -1,6 +1,7 @@
-//! Tests of the updates of one replica that writes to a `ReadWriteOnce` PVC.
+//! Tests of the updates of one replica that writes to a `ReadWriteOnce` PVC or a `hostPath`.
 
 use plan_core::objects::name;
+use plan_core::replacement::order::shares_files;
 use serde_json::{Value, json};
 use storage_plan::update::history;
 use storage_plan::update::preparation::{self, Request};
@@ -77,6 +78,34 @@ fn pods_overlap_on_request_and_without_an_exclusive_writable_claim() {
         let mut sim = running(options, access_mode, is_read_only);
         set_deployment_image(&mut sim, "web:2");
         assert_eq!(pods(&sim), "web:1 web:2", "{options:?} {access_mode}");
+    }
+}
+
+#[test]
+fn host_path_with_data_is_treated_like_a_claim() {
+    for (host_path, is_read_only, is_data) in [
+        (json!({"path": "/srv/db"}), false, true),
+        (json!({"path": "/srv/db"}), true, false),
+        (json!({"path": "/srv/db.sock", "type": "Socket"}), false, false),
+        (json!({"path": "/dev/sdb", "type": "BlockDevice"}), false, false),
+        (json!({"path": "/var/run/docker.sock"}), false, false),
+    ] {
+        let mut sim = Sim::new();
+        let mut deployment = super::deployment(&["replicas=1"]);
+        let spec = &mut deployment["spec"]["template"]["spec"];
+        spec["volumes"] = json!([{"name": "data", "hostPath": host_path}]);
+        spec["containers"][0]["volumeMounts"] =
+            json!([{"name": "data", "mountPath": "/data", "readOnly": is_read_only}]);
+        sim.create_object(deployment);
+        sim.settle();
+        run_pods(&mut sim);
+        let pod = web(&sim).pods(&sim.world)[0];
+        assert_eq!(shares_files(pod, pod), is_data, "{host_path}");
+        set_deployment_image(&mut sim, "web:2");
+        if is_data {
+            check(&mut sim);
+        }
+        assert_eq!(pods(&sim), if is_data { "-web:1" } else { "web:1 web:2" }, "{host_path}");
     }
 }
 

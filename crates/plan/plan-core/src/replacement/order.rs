@@ -1,17 +1,14 @@
-//! Replaces the only pod of a Deployment so that two pods never write to its volume.
-//!
-//! `ReadWriteOnce` admits all pods of one node, so upstream's rolling update runs two databases on the same files. Here
-//! the old pod stops first, but only after the leader has found that the new one can start, and has set [`PREPARED`]
-//! (`storage_plan::update::preparation`). A node also holds back a pod that [`shares_files`] with a terminating one.
+//! Decides whether an old pod stops before its successor starts, and when.
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetCondition};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use super::{requests_overlap, written_claim_without, written_claims};
+use crate::inventory::{self, Storage};
 use crate::objects::{controller_of, is_terminating, label, name, namespace};
-use crate::pods::{is_written, phase};
+use crate::pods::phase;
 use crate::references::describe_missing;
 use crate::workload::{POD_TEMPLATE_HASH, Workload};
 use crate::world::World;
@@ -20,31 +17,13 @@ use crate::world::World;
 /// its message has the obstacle. It counts only while its reason is that of the Deployment ([`check_reason`]).
 pub const PREPARED: &str = "stead.dev/Prepared";
 
-/// Returns the PVCs that a container can write to.
-fn written_claims(spec: &PodSpec) -> BTreeSet<&str> {
-    let volumes = spec.volumes.iter().flatten().filter(|volume| is_written(spec, volume));
-    let sources = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
-    sources.map(|source| &*source.claim_name).collect()
-}
-
-/// Returns a PVC that a workload's template writes to, and that has none of these access modes. One that does not exist
-/// yet has none, because manifests come in any order.
-pub fn written_claim_without<'w>(world: &World, workload: Workload<'w>, modes: &[&str]) -> Option<&'w str> {
-    written_claims(workload.pod_spec()?).into_iter().find(|claim| {
-        let found = world.claims.get(workload.namespace(), claim);
-        let declared = found.and_then(|found| found.spec.as_ref()?.access_modes.as_ref());
-        !declared.into_iter().flatten().any(|mode| modes.contains(&mode.as_str()))
-    })
-}
-
-/// Returns whether a Deployment has the strategy `RollingUpdate` with `maxUnavailable: 0`. The default is 25 %.
-pub fn requests_overlap(deployment: &Deployment) -> bool {
-    let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
-    match strategy.and_then(|strategy| strategy.rolling_update.as_ref()?.max_unavailable.as_ref()) {
-        Some(IntOrString::Int(count)) => *count == 0,
-        Some(IntOrString::String(percentage)) => percentage == "0%",
-        None => false,
-    }
+/// Returns the `hostPath` volumes to which a container writes data. Pods can share a device.
+fn written_host_paths(spec: &PodSpec) -> BTreeSet<String> {
+    let paths = inventory::of_spec(spec).into_iter().filter_map(|unprotected| match unprotected.storage {
+        Storage::HostPath(path) => Some(path),
+        Storage::Container | Storage::Nfs => None,
+    });
+    paths.filter(|path| !path.starts_with("/dev/")).collect()
 }
 
 /// Returns whether a Deployment's rolling update stops the old pod before it creates the new one.
@@ -54,7 +33,8 @@ pub fn stops_old_pod_first(world: &World, deployment: &Deployment) -> bool {
     workload.replicas() == 1
         && strategy != Some("Recreate")
         && !requests_overlap(deployment)
-        && written_claim_without(world, workload, &["ReadWriteMany"]).is_some()
+        && (written_claim_without(world, workload, &["ReadWriteMany"]).is_some()
+            || workload.pod_spec().is_some_and(|spec| !written_host_paths(spec).is_empty()))
 }
 
 /// Returns whether an update of such a Deployment has both pods already, because an earlier release or another strategy
@@ -127,11 +107,13 @@ fn check_result(set: &ReplicaSet, generation: i64) -> Option<&ReplicaSetConditio
         .find(|condition| condition.type_ == PREPARED && condition.reason == Some(check_reason(generation)))
 }
 
-/// Returns whether two pods are replicas of one Deployment, ReplicaSet or ReplicationController, and write to one PVC.
+/// Returns whether two pods are replicas of one Deployment, ReplicaSet or ReplicationController, and write to one PVC
+/// or `hostPath`.
 pub fn shares_files(one: &Pod, other: &Pod) -> bool {
     let (Some(one_spec), Some(other_spec)) = (&one.spec, &other.spec) else { return false };
     replica_of(one).is_some_and(|owner| replica_of(other) == Some(owner))
-        && !written_claims(one_spec).is_disjoint(&written_claims(other_spec))
+        && !(written_claims(one_spec).is_disjoint(&written_claims(other_spec))
+            && written_host_paths(one_spec).is_disjoint(&written_host_paths(other_spec)))
 }
 
 /// Returns the namespace and name of a replica's workload. A node does not see ReplicaSets, but the name of a
