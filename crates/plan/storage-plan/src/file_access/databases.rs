@@ -47,7 +47,7 @@ const COMPANIONS: [(&str, &str); 4] =
     [("-wal", "SQLite"), ("-shm", "SQLite"), ("-journal", "SQLite"), (".wal", "DuckDB")];
 
 /// The ends of the names of settings, dumps and the like, which are no data if they are directly in its directory.
-const INDEPENDENT: [&str; 13] = [
+const INDEPENDENT: [&str; 20] = [
     ".conf",
     ".cnf",
     ".signal",
@@ -59,7 +59,14 @@ const INDEPENDENT: [&str; 13] = [
     ".dump",
     ".tar",
     ".gz",
+    ".tgz",
+    ".bz2",
+    ".xz",
+    ".zst",
+    ".lz4",
     ".zip",
+    ".7z",
+    ".csv",
     "lost+found",
 ];
 
@@ -284,6 +291,9 @@ mod tests {
             ("ibdata1 shop/a.ibd", "", Some(("MySQL or MariaDB database \"/\"", true))),
             ("ibdata1 shop/a.ibd", "shop", Some(("MySQL or MariaDB database \"/\"", false))),
             ("ibdata1 dump.sql", "dump.sql", None),
+            ("ibdata1 dump.sql.zst", "dump.sql.zst", None),
+            ("ibdata1 rows.csv", "rows.csv", None),
+            ("ibdata1 shop/log.CSV", "shop/log.CSV", Some(("MySQL or MariaDB database \"/\"", false))),
             ("a.db a.db-wal", "a.db", Some(("SQLite database \"/a.db\"", true))),
             ("a.db a.db-wal", "a.db-wal", Some(("SQLite database \"/a.db\"", false))),
             ("a.db a.db-wal a.db-journal/x", "a.db-journal/x", None),
