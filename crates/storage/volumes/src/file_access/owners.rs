@@ -21,11 +21,14 @@ const UNOWNED: &str = ".unowned";
 pub(super) fn set_owner(owners: Owners, root: &Target, entry: &mut Entry) -> Result<(), Failure> {
     match owners {
         Owners::Sender | Owners::FirstPod => {}
-        // Many images start as root and then switch to the user who owns their files.
+        // Many images start as root and then switch to the user who owns their files. A directory of root does not
+        // identify that user, but the sender's owner may.
         Owners::Pod(0, _) => {
             let paths = Vec::from_iter(ancestors(&entry.path).chain([&entry.path[..]]));
             let nearest = paths.into_iter().rev().find_map(|path| find(root, path).transpose());
-            if let Some((_, metadata)) = nearest.transpose()? {
+            if let Some((_, metadata)) = nearest.transpose()?
+                && (metadata.uid() != 0 || !metadata.is_dir())
+            {
                 (entry.user, entry.group) = (metadata.uid(), metadata.gid());
             }
         }

@@ -227,7 +227,7 @@ fn mount_points_of_a_container_stay() {
 #[test]
 #[ignore = "needs root"]
 fn uploads_get_the_user_of_the_pod_or_of_the_first_one() {
-    let live = Live::with(&[("www/index", "1")]);
+    let live = Live::with(&[("www/index", "1"), ("of-root", "1")]);
     chown(live.data.join("www"), Some(33), Some(33)).unwrap();
     let owner =
         |path: &str| fs::metadata(live.data.join(path)).map(|found| (found.uid(), found.gid())).unwrap();
@@ -238,6 +238,8 @@ fn uploads_get_the_user_of_the_pod_or_of_the_first_one() {
     };
     assert_eq!((upload("new/a", Owners::Pod(7, 8)), owner("new")), ((7, 8), (7, 8)));
     assert_eq!(upload("www/a", Owners::Pod(0, 0)), (33, 33));
+    assert_eq!(upload("fresh", Owners::Pod(0, 0)), (501, 20));
+    assert_eq!(upload("of-root", Owners::Pod(0, 0)), (0, 0));
     assert_eq!(upload("www/b", Owners::Sender), (501, 20));
     assert_eq!(upload("early/a", Owners::FirstPod), (501, 20));
     for user in [7, 9] {
