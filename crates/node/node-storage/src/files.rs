@@ -15,7 +15,7 @@ use plan_core::objects::{name, namespace};
 use plan_core::pods::claimed_volumes;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner::is_provisioned_by_stead;
-use storage_plan::file_access::owner::{Owners, main_container};
+use storage_plan::file_access::owner::{Owners, adoption};
 use tokio::io::BufReader;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -52,8 +52,8 @@ impl Storage {
             let Some(volume) = self.local_volume_name(namespace(&pod.metadata), &claim) else { continue };
             let describe = |failure: Failure| format!("pvc/{claim}: {failure}");
             self.volumes.finish_file_changes(&volume).map_err(describe)?;
-            if main_container(pod, &claim, "").is_some_and(|main| main.name == container.name) {
-                self.volumes.adopt_uploads(&volume, user, group).map_err(describe)?;
+            if let Some(adoption) = adoption(pod, &claim, &container.name) {
+                self.volumes.adopt_uploads(&volume, user, group, adoption).map_err(describe)?;
             }
         }
         Ok(())

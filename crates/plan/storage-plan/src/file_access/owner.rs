@@ -24,21 +24,43 @@ pub enum Owners {
 /// The ways in which a container is unlikely to be the user of a path. Less is better.
 type Rank = [bool; 3];
 
-/// Returns the container of a pod that most likely uses a normal path in a PVC.
-pub fn main_container<'p>(pod: &'p Pod, claim: &str, path: &str) -> Option<&'p Container> {
-    ranked_container(pod, claim, path).map(|(_, container)| container)
+/// The time for which a starting container gets the files that wait for [`Owners::FirstPod`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adoption {
+    /// Until a later container of its pod gets them.
+    Temporary,
+    /// Permanently.
+    Final,
 }
 
+/// Returns whether a container gets the files that were uploaded to a PVC before its first pod.
+pub fn adoption(pod: &Pod, claim: &str, container: &str) -> Option<Adoption> {
+    if ranked_container(pod, claim, "")?.1.name == container {
+        return Some(Adoption::Final);
+    }
+    let init = pod.spec.as_ref()?.init_containers.iter().flatten().find(|init| init.name == container)?;
+    let is_writer = mounts_of(pod, init, claim).any(|mount| mount.read_only != Some(true));
+    is_writer.then_some(Adoption::Temporary)
+}
+
+fn mounts_of<'p>(
+    pod: &'p Pod,
+    container: &'p Container,
+    claim: &str,
+) -> impl Iterator<Item = &'p VolumeMount> {
+    container.volume_mounts.iter().flatten().filter(move |mount| {
+        claimed_volumes(pod).any(|(volume, mounted)| volume.name == mount.name && mounted == claim)
+    })
+}
+
+/// Returns the container of a pod that most likely uses a normal path in a PVC.
 fn ranked_container<'p>(pod: &'p Pod, claim: &str, path: &str) -> Option<(Rank, &'p Container)> {
     let spec = pod.spec.as_ref()?;
-    let is_of_claim = |mount: &&VolumeMount| {
-        claimed_volumes(pod).any(|(volume, mounted)| volume.name == mount.name && mounted == claim)
-    };
     let regular = spec.containers.iter().map(|container| (false, container));
     let init = spec.init_containers.iter().flatten().map(|container| (true, container));
     let mut candidates = Vec::new();
     for (is_init, container) in regular.chain(init) {
-        for mount in container.volume_mounts.iter().flatten().filter(is_of_claim) {
+        for mount in mounts_of(pod, container, claim) {
             let sub_path = mount.sub_path.as_deref().unwrap_or_default().trim_matches('/');
             let sees_path = sub_path.is_empty() || format!("{path}/").starts_with(&format!("{sub_path}/"));
             candidates.push(([is_init, !sees_path, mount.read_only == Some(true)], container));
@@ -123,5 +145,19 @@ mod tests {
             assert_eq!(user("data-s-0", path).as_deref(), Some(expected), "{path}");
         }
         assert_eq!(user("other", ""), None);
+    }
+
+    #[test]
+    fn init_container_that_writes_gets_early_uploads_until_the_main_one_starts() {
+        let container = |name: &str, read_only: bool| {
+            let mount = json!({"name": "v", "mountPath": "/d", "readOnly": read_only});
+            json!({"name": name, "volumeMounts": [mount]})
+        };
+        let spec = json!({"initContainers": [container("migrate", false), container("check", true), {"name": "wait"}],
+            "containers": [container("app", false), container("proxy", false)],
+            "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        let found = ["migrate", "check", "wait", "app", "proxy"].map(|name| adoption(&pod, "data", name));
+        assert_eq!(found, [Some(Adoption::Temporary), None, None, Some(Adoption::Final), None]);
     }
 }

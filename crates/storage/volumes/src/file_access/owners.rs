@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use fs_tree::Target;
 use node_rpc::files::{Entry, Failure, ancestors};
 use rustix::fs::{AtFlags, Gid, Uid, chownat};
-use storage_plan::file_access::owner::Owners;
+use storage_plan::file_access::owner::{Adoption, Owners};
 
 use super::FileChange;
 use super::changes::change_parents;
@@ -55,13 +55,19 @@ impl FileChange {
 }
 
 impl Volumes {
-    /// Gives the files that were uploaded before a volume had a pod to that pod's user and group. If that is root, they
-    /// keep their owners.
+    /// Gives the files that were uploaded before a volume had a pod to a container's user and group. If that is root,
+    /// they keep their owners.
     ///
     /// # Errors
     ///
     /// Fails on an I/O error, after which it can be repeated.
-    pub fn adopt_uploads(&self, volume: &str, user: u32, group: u32) -> Result<(), Failure> {
+    pub fn adopt_uploads(
+        &self,
+        volume: &str,
+        user: u32,
+        group: u32,
+        adoption: Adoption,
+    ) -> Result<(), Failure> {
         let Ok(volume_dir) = self.find_dir(volume) else { return Ok(()) };
         for list in change_parents(&volume_dir).map(|parent| parent.join(UNOWNED)) {
             if !list.exists() {
@@ -81,7 +87,9 @@ impl Volumes {
                 }
                 crate::files::sync_file_system(&data)?;
             }
-            fs::remove_file(&list).map_err(VolumeError::io("remove", &list))?;
+            if adoption == Adoption::Final {
+                fs::remove_file(&list).map_err(VolumeError::io("remove", &list))?;
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::os::unix::fs::chown;
 use std::process::{Child, Command, Stdio};
 
 use node_rpc::files::Difference;
+use storage_plan::file_access::owner::Adoption;
 
 use super::*;
 
@@ -242,8 +243,10 @@ fn uploads_get_the_user_of_the_pod_or_of_the_first_one() {
     assert_eq!(upload("of-root", Owners::Pod(0, 0)), (0, 0));
     assert_eq!(upload("www/b", Owners::Sender), (501, 20));
     assert_eq!(upload("early/a", Owners::FirstPod), (501, 20));
+    live.volumes.adopt_uploads("live", 5, 6, Adoption::Temporary).unwrap();
+    assert_eq!(owner("early/a"), (5, 6));
     for user in [7, 9] {
-        live.volumes.adopt_uploads("live", user, 8).unwrap();
+        live.volumes.adopt_uploads("live", user, 8, Adoption::Final).unwrap();
         assert_eq!(["early/a", "early", "www/b", "www"].map(owner), [(7, 8), (7, 8), (501, 20), (33, 33)]);
     }
 }
