@@ -7,14 +7,26 @@ use std::time::{Duration, SystemTime};
 use plan_core::storage::claim_record::ClaimRecord;
 use storage_plan::space::trash::{MIN_RETENTION, RETENTION, retention, select};
 
+use crate::persistent::DATA;
 use crate::trash::CLAIM_RECORD;
-use crate::{FsStats, TrashedVolume, TreeSize, VolumeError, Volumes, stored, tree_size};
+use crate::{FsStats, TrashedVolume, TreeSize, VolumeError, Volumes, quota, record, stored, tree_size};
 
 /// The sizes of the entries of one disk that may give way, by their directory.
 pub(crate) type SpareSizes = HashMap<PathBuf, TreeSize>;
 
 fn is_older(time: SystemTime, now: SystemTime, age: Duration) -> bool {
     now.duration_since(time).is_ok_and(|elapsed| elapsed >= age)
+}
+
+/// Returns whether less than a quarter is left of the image or the quota of the data in `dir`. The files that a restore
+/// has replaced count against both.
+fn is_filling(dir: &Path, quota_usage: impl Fn(&Path) -> Option<TreeSize>) -> bool {
+    let of_image = FsStats::for_mount(dir).map(|stats| (stats.available, stats.capacity));
+    let of_quota = || {
+        let capacity = record::peek(dir).filter(|spec| spec.enforce_size)?.capacity_bytes;
+        Some((capacity.saturating_sub(quota_usage(&dir.join(DATA))?.bytes), capacity))
+    };
+    of_image.or_else(of_quota).is_some_and(|(available, capacity)| available < capacity / 4)
 }
 
 impl TrashedVolume {
@@ -49,13 +61,10 @@ impl Volumes {
                 || is_older(deleted_at, now, RETENTION)
                 || short_lived.contains(&(name, deleted_at))
         })?;
-        // The files that a restore has replaced in an image take the space of the volume itself.
-        let is_filling = |dir: &Path| {
-            FsStats::for_mount(dir.parent().unwrap_or(dir))
-                .is_some_and(|stats| stats.available < stats.capacity / 4)
-        };
         for disk in self.available_disks() {
-            disk.expire_file_changes(&|dir, time| is_older(time, now, MIN_RETENTION) && is_filling(dir));
+            disk.expire_file_changes(&|dir, time| {
+                is_older(time, now, MIN_RETENTION) && is_filling(dir.parent().unwrap_or(dir), quota::usage)
+            });
             if let Err(error) = disk.spare_entries(now) {
                 tracing::debug!(%error, "cannot measure the trash");
             }
@@ -165,5 +174,17 @@ mod tests {
         assert!(volumes.spare_bytes() >= 1 << 20);
         volumes.check_space("huge", volumes.space().unwrap().total).unwrap_err();
         assert_eq!(names(&volumes), ["deleted"]);
+    }
+
+    #[test]
+    fn volume_near_its_quota_is_filling() {
+        let (_dir, volumes) = open();
+        let data = volumes.provision(&spec("v")).unwrap();
+        let dir = data.parent().unwrap();
+        for (enforce_size, bytes, expected) in [(true, 700, false), (true, 800, true), (false, 800, false)] {
+            record::write(dir, &crate::VolumeSpec { enforce_size, capacity_bytes: 1000, ..spec("v") })
+                .unwrap();
+            assert_eq!(is_filling(dir, |_| Some(TreeSize { bytes, files: 1 })), expected);
+        }
     }
 }
