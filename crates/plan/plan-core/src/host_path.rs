@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde::{Deserialize, Serialize};
 
+use crate::inventory::is_data;
 use crate::objects::{annotation, controller_of, name, namespace};
 use crate::pods::{claimed_volumes, node_name, phase, writes_to};
 use crate::storage::matching::volume_of;
@@ -142,13 +143,21 @@ pub fn data_node<'w>(world: &'w World, volume: &'w PersistentVolume) -> Option<&
 
 /// Returns whether a node has the data of one of the pod's `hostPath` PVs.
 pub(crate) fn has_data_on(world: &World, pod: &Pod, node: &str) -> bool {
-    claimed_volumes(pod).any(|(_, claim)| recorded_node(world, pod, &claim) == Some(node))
+    claimed_volumes(pod).any(|(_, claim)| {
+        bound_volume(world, pod, &claim).and_then(|volume| recorded_node(world, volume)) == Some(node)
+    })
 }
 
-fn recorded_node<'w>(world: &'w World, pod: &Pod, claim: &str) -> Option<&'w str> {
-    let volume = volume_of(world, world.claims.get(namespace(&pod.metadata), claim)?)?;
+fn bound_volume<'w>(world: &'w World, pod: &Pod, claim: &str) -> Option<&'w PersistentVolume> {
+    volume_of(world, world.claims.get(namespace(&pod.metadata), claim)?)
+}
+
+/// Returns the [`DATA_NODE`] of a directory with data, even if backups skip it.
+fn recorded_node<'w>(world: &World, volume: &'w PersistentVolume) -> Option<&'w str> {
     path(volume)?;
-    annotation(&volume.metadata, DATA_NODE).filter(|node| refusal(world, volume, node).is_none())
+    volume.spec.as_ref()?.host_path.as_ref().filter(|host| is_data(host))?;
+    let node = annotation(&volume.metadata, DATA_NODE)?;
+    (refusal(world, volume, node) != Some(Refusal::NotDirectory)).then_some(node)
 }
 
 /// The state of a path on a node.
@@ -190,7 +199,10 @@ pub fn check_data(
     let here = node_name(pod).unwrap_or_default();
     let ns = namespace(&pod.metadata);
     let claim = claimed_volumes(pod).find(|(other, _)| other.name == volume).map(|(_, claim)| claim);
-    let advice = match claim.as_deref().map(|claim| (claim, recorded_node(world, pod, claim))) {
+    let bound = claim.as_deref().and_then(|claim| bound_volume(world, pod, claim));
+    let is_refused = bound.is_some_and(|bound| refusal(world, bound, here).is_some());
+    let recorded = bound.and_then(|bound| recorded_node(world, bound));
+    let advice = match claim.as_deref().map(|claim| (claim, recorded)) {
         None if found == PathContent::Nothing && is_unrestored(world, pod, path) => {
             "copy it there".to_owned()
         }
@@ -198,7 +210,13 @@ pub fn check_data(
         // The pods may not have written anything yet.
         Some((_, Some(node))) if node == here && found == PathContent::Empty => return Ok(()),
         Some((claim, Some(node))) if node == here || node.is_empty() => {
-            format!("mount its disk, copy it there, or run `stead backup restore --only pvc/{claim} -n {ns}`")
+            if is_refused {
+                "mount its disk, or copy it there".to_owned()
+            } else {
+                format!(
+                    "mount its disk, copy it there, or run `stead backup restore --only pvc/{claim} -n {ns}`"
+                )
+            }
         }
         Some((_, Some(node))) => format!("run the pod on node {node}, which has it, or copy it from there"),
     };

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod, PodSpec, Volume};
 
 use crate::identity::{ObjectRef, object_ref};
 use crate::objects::controller_of;
@@ -90,14 +90,18 @@ fn storage_of(volume: &Volume) -> Option<Storage> {
         return (nfs.read_only != Some(true)).then_some(Storage::Nfs);
     }
     let host = volume.host_path.as_ref()?;
+    is_data(host).then(|| Storage::HostPath(host.path.clone()))
+}
+
+/// Returns whether pods may store data in a `hostPath`, instead of observing or managing the host through it.
+pub(crate) fn is_data(host: &HostPathVolumeSource) -> bool {
     let is_below =
         |dir: &&str| host.path.strip_prefix(dir).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    let is_system = match host.type_.as_deref() {
-        Some("Socket" | "CharDevice") => true,
-        Some("BlockDevice") => false,
-        _ => host.path == "/" || SYSTEM_PATHS.iter().any(is_below),
-    };
-    (!is_system).then(|| Storage::HostPath(host.path.clone()))
+    match host.type_.as_deref() {
+        Some("Socket" | "CharDevice") => false,
+        Some("BlockDevice") => true,
+        _ => host.path != "/" && !SYSTEM_PATHS.iter().any(is_below),
+    }
 }
 
 /// Returns the volumes that a container can write to, each with its mount path.

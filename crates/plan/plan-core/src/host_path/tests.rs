@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 use super::*;
 
 /// Returns a bound `hostPath` PV, and pods with these nodes, phases and `readOnly` flags.
-fn cluster(recorded: Option<&str>, pods: &[(&str, &str, bool)]) -> World {
+fn cluster(path: &str, recorded: Option<&str>, pods: &[(&str, &str, bool)]) -> World {
     let mut world = World::default();
     let mut put = |kind: &'static str, object: Value| drop(world.apply(("v1", kind), object).unwrap());
     let claim = json!({"namespace": "shop", "name": "data", "uid": "1"});
@@ -13,7 +13,7 @@ fn cluster(recorded: Option<&str>, pods: &[(&str, &str, bool)]) -> World {
     put(
         "PersistentVolume",
         json!({"metadata": {"name": "pv", "annotations": annotations}, "status": status,
-            "spec": {"claimRef": claim, "hostPath": {"path": "/mnt/data"}}}),
+            "spec": {"claimRef": claim, "hostPath": {"path": path}}}),
     );
     put("Namespace", json!({"metadata": {"name": "shop", "annotations": {UNRESTORED: "/srv/a\n/srv/b"}}}));
     for (node, phase, is_read_only) in pods {
@@ -54,7 +54,7 @@ fn data_node_follows_the_pods_that_write() {
         (Some(""), vec![("a", "Pending", false)], Some("")),
         (Some(""), vec![("a", "Running", true)], None),
     ] {
-        let world = cluster(recorded, &pods);
+        let world = cluster("/mnt/data", recorded, &pods);
         let volume = world.volumes.get("", "pv").unwrap();
         assert_eq!(data_node(&world, volume), expected, "{recorded:?} {pods:?}");
     }
@@ -69,11 +69,13 @@ fn pod_waits_only_for_data_that_has_existed() {
         (Some(""), "claim", "/mnt/data", PathContent::Empty, Some("--only pvc/data -n shop")),
         (Some("b"), "claim", "/mnt/data", PathContent::Empty, Some("run the pod on node b")),
         (Some("b"), "claim", "/mnt/data", PathContent::Data, None),
+        (Some(""), "claim", "/usr/local/pgdata", PathContent::Nothing, Some("or copy it there. To start")),
+        (Some(""), "claim", "/var/log/app", PathContent::Nothing, None),
         (None, "inline", "/srv/b", PathContent::Nothing, Some("copy it there")),
         (None, "inline", "/srv/b", PathContent::Empty, None),
         (None, "inline", "/srv/new", PathContent::Nothing, None),
     ] {
-        let world = cluster(recorded, &[("a", "Pending", false)]);
+        let world = cluster(path, recorded, &[("a", "Pending", false)]);
         let mut pod = Pod::clone(world.pods.get("shop", "a").unwrap());
         let error = check_data(&world, &pod, volume, path, found).err();
         assert_eq!(error.is_some(), expected.is_some(), "{recorded:?} {path} {found:?}");
