@@ -152,12 +152,13 @@ fn bound_volume<'w>(world: &'w World, pod: &Pod, claim: &str) -> Option<&'w Pers
     volume_of(world, world.claims.get(namespace(&pod.metadata), claim)?)
 }
 
-/// Returns the [`DATA_NODE`] of a directory with data, even if backups skip it.
+/// Returns the [`DATA_NODE`] of a directory with data, even if backups skip it. It is empty if no node has the data.
 fn recorded_node<'w>(world: &World, volume: &'w PersistentVolume) -> Option<&'w str> {
     path(volume)?;
     volume.spec.as_ref()?.host_path.as_ref().filter(|host| is_data(host))?;
     let node = annotation(&volume.metadata, DATA_NODE)?;
-    (refusal(world, volume, node) != Some(Refusal::NotDirectory)).then_some(node)
+    (refusal(world, volume, node) != Some(Refusal::NotDirectory))
+        .then(|| if world.nodes.get("", node).is_some() { node } else { "" })
 }
 
 /// The state of a path on a node.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use node_rpc::{receive, send};
+use plan_core::host_path::{self, DATA_NODE};
 use plan_core::objects::{name, uid};
 use restic_repo::Transfer;
 use storage_plan::backup::csi::RESTORE_NODE;
@@ -29,6 +31,15 @@ pub(super) struct Target {
     pub(super) node: String,
     pub(super) volume: String,
     pub(super) staged: VolumeSpec,
+}
+
+fn is_host_path(volume: &PersistentVolume) -> bool {
+    host_path::path(volume).is_some()
+}
+
+/// Returns whether the spec of a PV may not name its node.
+fn is_unplaced(volume: &PersistentVolume) -> bool {
+    is_host_path(volume) || plan_core::csi::source(volume).is_some()
 }
 
 impl Job {
@@ -97,7 +108,7 @@ impl Job {
                 volume.staged_as = if has_moved { String::new() } else { name.clone() };
             }
             let target = self.target(volume)?;
-            csi::annotate(&self.cx, &target.volume, RESTORE_NODE, Some(&target.node)).await?;
+            csi::annotate(&self.cx, &target.volume, is_unplaced, RESTORE_NODE, Some(&target.node)).await?;
             volume.staged_as.clone_from(&target.staged.name);
             volume.node.clone_from(&target.node);
             let time = source.backup.as_ref().map(|(backup, _)| backup.started_at);
@@ -174,6 +185,7 @@ impl Job {
             result
                 .map_err(Error::Other)
                 .context(format!("cannot replace the data of pvc/{}", volume.claim))?;
+            csi::annotate(&self.cx, &target.volume, is_host_path, DATA_NODE, Some(&target.node)).await?;
             if plan_core::objects::annotation(&self.restore.metadata, missed::KEEP_REPLACED).is_some() {
                 crate::volume_moves::keep_trashed(
                     &self.cx,

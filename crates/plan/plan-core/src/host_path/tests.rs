@@ -15,6 +15,9 @@ fn cluster(path: &str, recorded: Option<&str>, pods: &[(&str, &str, bool)]) -> W
         json!({"metadata": {"name": "pv", "annotations": annotations}, "status": status,
             "spec": {"claimRef": claim, "hostPath": {"path": path}}}),
     );
+    for node in ["a", "b"] {
+        put("Node", json!({"metadata": {"name": node}}));
+    }
     put("Namespace", json!({"metadata": {"name": "shop", "annotations": {UNRESTORED: "/srv/a\n/srv/b"}}}));
     for (node, phase, is_read_only) in pods {
         let mount = json!({"name": "claim", "mountPath": "/data", "readOnly": is_read_only});
@@ -68,6 +71,7 @@ fn pod_waits_only_for_data_that_has_existed() {
         (Some("a"), "claim", "/mnt/data", PathContent::Nothing, Some("--only pvc/data -n shop")),
         (Some(""), "claim", "/mnt/data", PathContent::Empty, Some("--only pvc/data -n shop")),
         (Some("b"), "claim", "/mnt/data", PathContent::Empty, Some("run the pod on node b")),
+        (Some("removed"), "claim", "/mnt/data", PathContent::Empty, Some("--only pvc/data -n shop")),
         (Some("b"), "claim", "/mnt/data", PathContent::Data, None),
         (Some(""), "claim", "/usr/local/pgdata", PathContent::Nothing, Some("or copy it there. To start")),
         (Some(""), "claim", "/var/log/app", PathContent::Nothing, None),

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{annotation, name, namespace};
 use plan_core::operator::Kinds;
+use plan_core::pods::{is_terminal, node_name};
 use plan_core::scheduling::affinity::{matches_node_affinity, untolerated};
 use plan_core::scheduling::filter_failures::node_of_claim;
 use plan_core::snapshots::{self, work};
@@ -17,7 +18,7 @@ use plan_core::{World, csi, host_path, nodes};
 
 use super::capacity::SavedVolume;
 use super::{Rejection, Restore};
-use crate::backup::csi::{provisioning_driver, restore_node};
+use crate::backup::csi::{RESTORE_NODE, provisioning_driver, restore_node};
 
 /// Selects the node for a new volume: that of the pod's other PVCs, else `original`, else the one with the fewest PVCs
 /// of the namespace. `workloads` contains the PVC's StatefulSet, if it has one.
@@ -90,8 +91,7 @@ pub fn locate<'w>(
             .map_err(|reason| Rejection::Csi { claim: claim.to_owned(), reason: reason.to_string() })?;
         return Ok((volume, node));
     }
-    if let Some(node) = host_path::data_node(world, volume).filter(|node| world.nodes.get("", node).is_some())
-    {
+    if let Some(node) = host_path_node(world, ns, claim, volume) {
         return Ok((volume, node));
     }
     let is_anywhere = volume.spec.as_ref().is_some_and(|spec| spec.node_affinity.is_none());
@@ -100,6 +100,21 @@ pub fn locate<'w>(
         (Some(node), None) => Ok((volume, name(&node.metadata))),
         _ => Err(Rejection::AmbiguousNode { claim: claim.to_owned(), advice: advice() }),
     }
+}
+
+/// Returns the node with the data of a `hostPath` PV, else that of a pod which waits for it, else that on which a
+/// restore has staged it before it stopped that pod.
+fn host_path_node<'w>(
+    world: &'w World,
+    ns: &str,
+    claim: &str,
+    volume: &'w PersistentVolume,
+) -> Option<&'w str> {
+    host_path::path(volume)?;
+    let waiting = world.pods.mounting(ns, claim).filter(|pod| !is_terminal(pod)).filter_map(node_name);
+    let staged = annotation(&volume.metadata, RESTORE_NODE);
+    let mut nodes = host_path::data_node(world, volume).into_iter().chain(waiting).chain(staged);
+    nodes.find(|node| world.nodes.get("", node).is_some())
 }
 
 /// Returns the steps that give a PVC a new volume. An operator rejects a scale to 0, or reverts it.

@@ -90,6 +90,29 @@ fn database_of_an_operator_is_not_advised_to_scale() {
 }
 
 #[test]
+fn host_path_without_a_data_node_is_restored_where_its_pod_waits() {
+    for recorded in ["", "removed"] {
+        let mut cluster = crate::volume_move::tests::Cluster::new(&["data"]);
+        let annotations =
+            json!({"pv.kubernetes.io/provisioned-by": null, plan_core::host_path::DATA_NODE: recorded});
+        let spec = json!({"nodeAffinity": null, "hostPath": {"path": "/mnt/data"}});
+        cluster.put(
+            "PersistentVolume",
+            "data",
+            json!({"metadata": {"annotations": annotations}, "spec": spec}),
+        );
+        let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+        cluster.put("Pod", "p", json!({"spec": {"nodeName": "b", "containers": [], "volumes": volumes}}));
+        assert_eq!(placement::locate(&cluster.world(), "ns", "data").unwrap().1, "b");
+
+        let staged = json!({"metadata": {"annotations": {backup::csi::RESTORE_NODE: "b"}}});
+        cluster.put("PersistentVolume", "data", staged);
+        cluster.remove("Pod", "p");
+        assert_eq!(placement::locate(&cluster.world(), "ns", "data").unwrap().1, "b");
+    }
+}
+
+#[test]
 fn a_failed_restore_releases_only_its_own_complete_claims() {
     for (incomplete, holder, released) in [(false, "ns/r", 1), (true, "ns/r", 0), (false, "ns/running", 0)] {
         let restore = serde_json::from_value(restore("r", "Failed", incomplete)).unwrap();
