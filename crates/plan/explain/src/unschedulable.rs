@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use plan_core::host_path::ACCEPT;
 use plan_core::nodes::pods_on;
 use plan_core::objects::{annotation, controller_of, label, name, namespace};
 use plan_core::pods::{is_terminal, spec};
@@ -158,6 +159,7 @@ impl<'w> Explainer<'w> {
             FilterFailure::HostPort(port) => self.taken_host_port(pod, node, *port),
             FilterFailure::InsufficientResource(shortage) => self.insufficient_resource(node, shortage),
             FilterFailure::VolumeNodeConflict(claim) => self.volume_node_conflict(claim, node_name),
+            FilterFailure::HostDataOnOtherNode(claim, other) => host_data_conflict(claim, other, node_name),
             FilterFailure::DiskUnfit(claim, unfit) => disk::unfit_disk(claim, node, unfit),
             FilterFailure::SourceOnOtherNode(claim, source) => {
                 disk::source_on_other_node(claim, source, node_name)
@@ -229,13 +231,23 @@ impl<'w> Explainer<'w> {
         let cause = Cause::new(text);
         if self.world.nodes.get("", &volume_node).is_some() {
             // A sibling cause explains why that node rejects the pod.
-            return cause.fix(format!(
-                "the pod can only run where its data is: make it schedulable on node {volume_node}"
-            ));
+            return cause.fix(run_with_data(&volume_node));
         }
         let underlying = self.explain_object("Node", "", &volume_node);
         cause.because([underlying])
     }
+}
+
+fn run_with_data(node: &str) -> String {
+    format!("the pod can only run where its data is: make it schedulable on node {node}")
+}
+
+/// Explains a PVC whose `hostPath` data is on another node.
+fn host_data_conflict(claim: &PersistentVolumeClaim, data_node: &str, node: &str) -> Cause {
+    let claim = name(&claim.metadata);
+    Cause::new(format!("pvc/{claim} has its hostPath data on node {data_node}, and not on {node}"))
+        .fix(run_with_data(data_node))
+        .fix(format!("or copy the directory to node {node}, and give the pod the annotation {ACCEPT}=true"))
 }
 
 /// Explains a node that does not match the pod's `nodeSelector`, with the missing labels, or its node affinity.

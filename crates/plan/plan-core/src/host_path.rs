@@ -9,13 +9,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
 use crate::inventory::is_data;
-use crate::objects::{annotation, controller_of, name, namespace};
-use crate::pods::{claimed_volumes, node_name, phase, writes_to};
+use crate::objects::{annotation, name, namespace};
+use crate::pods::{claim_names, claimed_volumes, is_daemon, node_name, phase, writes_to};
 use crate::storage::matching::volume_of;
 use crate::storage::provisioner::is_provisioned_by_stead;
+use crate::workload::Workload;
 use crate::world::World;
 
 /// The annotation of a bound PV that names the node on which pods have written to its directory. It is empty if a
@@ -143,9 +145,37 @@ pub fn data_node<'w>(world: &'w World, volume: &'w PersistentVolume) -> Option<&
 
 /// Returns whether a node has the data of one of the pod's `hostPath` PVs.
 pub(crate) fn has_data_on(world: &World, pod: &Pod, node: &str) -> bool {
-    claimed_volumes(pod).any(|(_, claim)| {
+    claim_names(pod).any(|claim| {
         bound_volume(world, pod, &claim).and_then(|volume| recorded_node(world, volume)) == Some(node)
     })
+}
+
+/// Returns the only node on which a pod can use the `hostPath` PV of one of its PVCs.
+pub fn required_node<'w>(world: &'w World, pod: &Pod, claim: &str) -> Option<&'w str> {
+    pinned_node(world, bound_volume(world, pod, claim)?).filter(|_| !uses_any_directory(pod))
+}
+
+/// Returns the node that has the only data of a `hostPath` PV, unless its users start without that data.
+pub fn only_node<'w>(world: &World, volume: &'w PersistentVolume) -> Option<&'w str> {
+    let node = pinned_node(world, volume)?;
+    let reference = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let (ns, claim) = reference.namespace.as_deref().zip(reference.name.as_deref())?;
+    // The annotation of a single pod does not apply to its successor, so the templates count too.
+    let templates = Workload::of_claim(world, ns, claim).filter_map(Workload::template);
+    let templates = templates.map(|template| template.metadata.as_ref().is_some_and(accepts));
+    let users = world.pods.mounting(ns, claim).map(uses_any_directory).chain(templates);
+    let is_disposable = users.reduce(|all, one| all && one).unwrap_or(false);
+    (!is_disposable).then_some(node)
+}
+
+/// Returns the node with the data of a PV, unless the directory may be a mount that the nodes share.
+fn pinned_node<'w>(world: &World, volume: &'w PersistentVolume) -> Option<&'w str> {
+    let is_shared = volume.spec.as_ref()?.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
+    recorded_node(world, volume).filter(|node| !node.is_empty() && !is_shared)
+}
+
+fn uses_any_directory(pod: &Pod) -> bool {
+    is_accepted(pod) || is_daemon(pod)
 }
 
 fn bound_volume<'w>(world: &'w World, pod: &Pod, claim: &str) -> Option<&'w PersistentVolume> {
@@ -174,7 +204,11 @@ pub enum PathContent {
 
 /// Returns whether the pod has the annotation [`ACCEPT`].
 pub fn is_accepted(pod: &Pod) -> bool {
-    annotation(&pod.metadata, ACCEPT) == Some("true")
+    accepts(&pod.metadata)
+}
+
+fn accepts(metadata: &ObjectMeta) -> bool {
+    annotation(metadata, ACCEPT) == Some("true")
 }
 
 /// Returns the command that sets [`ACCEPT`].
@@ -231,6 +265,5 @@ pub fn check_data(
 fn is_unrestored(world: &World, pod: &Pod, path: &str) -> bool {
     let own = world.namespaces.get("", namespace(&pod.metadata));
     let paths = own.and_then(|own| annotation(&own.metadata, UNRESTORED)).unwrap_or_default();
-    paths.lines().any(|other| other == path)
-        && controller_of(&pod.metadata).is_none_or(|owner| owner.kind != "DaemonSet")
+    paths.lines().any(|other| other == path) && !is_daemon(pod)
 }

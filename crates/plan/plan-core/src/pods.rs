@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::ephemeral_volumes;
 use crate::identity::object_ref;
-use crate::objects::uid;
+use crate::objects::{controller_of, uid};
 use crate::plan::Action;
 
 /// Container waiting reasons that need user intervention.
@@ -228,6 +228,11 @@ pub fn claimed_volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, Cow<'_, str>
             || volume.ephemeral.is_some().then(|| ephemeral_volumes::claim_name(pod, volume).into());
         named.or_else(generated).map(|claim| (volume, claim))
     })
+}
+
+/// Returns whether a DaemonSet controls the pod.
+pub fn is_daemon(pod: &Pod) -> bool {
+    controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "DaemonSet")
 }
 
 /// Returns the names of the pod's PVCs, in volume order.

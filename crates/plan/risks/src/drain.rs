@@ -4,7 +4,8 @@ use jiff::Timestamp;
 use plan_core::World;
 use plan_core::identity::object_ref;
 use plan_core::nodes::pods_on;
-use plan_core::objects::{controller_of, name, namespace};
+use plan_core::objects::{name, namespace};
+use plan_core::pods::is_daemon;
 use plan_core::storage::inventory::pods_using_claim;
 use plan_core::storage::matching::volume_of;
 use serde_json::json;
@@ -91,8 +92,7 @@ fn drain(world: &World, node: &str, leaves_volumes: bool, now: Timestamp) -> Wor
     }
     let evicted = pods_on(&simulation.world, node).filter(|pod| {
         let is_pinned = simulation.volumes_of(pod).into_iter().any(|volume| home(world, volume) == node);
-        (leaves_volumes || !is_pinned)
-            && controller_of(&pod.metadata).is_none_or(|owner| owner.kind != "DaemonSet")
+        (leaves_volumes || !is_pinned) && !is_daemon(pod)
     });
     for pod in Vec::from_iter(evicted.map(|pod| object_ref(&**pod))) {
         simulation.delete(&pod, Some(0));

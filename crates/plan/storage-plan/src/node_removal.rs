@@ -1,10 +1,11 @@
 //! The consequences of taking pods off a node, and of removing the node.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use plan_core::host_path::required_node;
 use plan_core::identity::object_ref;
 use plan_core::inventory::{self, Storage, UnprotectedPath};
-use plan_core::objects::{controller_of, label, name, namespace};
-use plan_core::pods::{claim_names, is_terminal};
+use plan_core::objects::{label, name, namespace};
+use plan_core::pods::{claim_names, is_daemon, is_terminal};
 use plan_core::snapshots::types::VolumeSnapshotContent;
 use plan_core::storage::inventory::bound_claim;
 use plan_core::storage::matching::volume_of;
@@ -37,7 +38,6 @@ pub fn pod_data_hazard<'p>(
     pods: impl IntoIterator<Item = &'p Pod>,
     returns: impl Fn(&Pod) -> bool,
 ) -> Option<Hazard> {
-    let is_daemon = |pod: &Pod| controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "DaemonSet");
     let mut affected = Vec::new();
     for pod in pods.into_iter().filter(|pod| !is_terminal(pod) && !is_daemon(pod)) {
         let is_left = |path: &&UnprotectedPath| match path.storage {
@@ -63,6 +63,7 @@ pub fn is_tied_to_node(world: &World, pod: &Pod, leaves_volumes: bool) -> bool {
     let mut volumes = claims.filter_map(|claim| volume_of(world, claim));
     world.nodes.iter().nth(1).is_none()
         || selector.is_some_and(|selector| selector.contains_key(HOSTNAME_LABEL))
+        || claim_names(pod).any(|claim| required_node(world, pod, &claim).is_some())
         || (leaves_volumes && volumes.any(|volume| !home(world, volume).is_empty()))
 }
 

@@ -88,3 +88,29 @@ fn pod_waits_only_for_data_that_has_existed() {
         assert_eq!(check_data(&world, &pod, volume, path, found), Ok(()));
     }
 }
+
+#[test]
+fn data_pins_its_pods_unless_it_is_shared_or_disposable() {
+    let accepting = json!({"annotations": {ACCEPT: "true"}});
+    let owner =
+        json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "d", "controller": true});
+    for (recorded, mode, metadata, expected) in [
+        ("b", "ReadWriteOnce", json!({}), Some("b")),
+        ("b", "ReadWriteMany", json!({}), None),
+        ("", "ReadWriteOnce", json!({}), None),
+        ("removed", "ReadWriteOnce", json!({}), None),
+        ("b", "ReadWriteOnce", accepting, None),
+        ("b", "ReadWriteOnce", json!({"ownerReferences": [owner]}), None),
+    ] {
+        let mut world = cluster("/mnt/data", Some(recorded), &[("b", "Running", false)]);
+        let mut volume = json!(**world.volumes.get("", "pv").unwrap());
+        volume["spec"]["accessModes"] = json!([mode]);
+        let mut pod = json!(**world.pods.get("shop", "b").unwrap());
+        apimachinery::patch::merge::apply(&mut pod["metadata"], &metadata);
+        world.apply(("v1", "PersistentVolume"), volume).unwrap();
+        world.apply(("v1", "Pod"), pod).unwrap();
+        let required = required_node(&world, world.pods.get("shop", "b").unwrap(), "data");
+        let only = only_node(&world, world.volumes.get("", "pv").unwrap());
+        assert_eq!((required, only), (expected, expected), "{recorded} {mode} {metadata}");
+    }
+}

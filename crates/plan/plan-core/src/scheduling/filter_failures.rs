@@ -39,6 +39,8 @@ pub enum FilterFailure<'w> {
     InsufficientResource(Shortage),
     /// The node does not match the node affinity of the PVC's volume.
     VolumeNodeConflict(&'w PersistentVolumeClaim),
+    /// The data of the PVC's `hostPath` PV is on this other node.
+    HostDataOnOtherNode(&'w PersistentVolumeClaim, &'w str),
     /// The node lacks the disk or the space to provision the PVC.
     DiskUnfit(&'w PersistentVolumeClaim, Unfit),
     /// The PVC's data source is on this other node.
@@ -98,6 +100,7 @@ impl fmt::Display for FilterFailure<'_> {
                 "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode"
             }
             Self::VolumeNodeConflict(_) => "node(s) had volume node affinity conflict",
+            Self::HostDataOnOtherNode(..) => "node(s) did not have the data of a hostPath PV",
             Self::NoVolume(_) => "node(s) didn't find available persistent volumes to bind",
             Self::MissingTopologyLabel(_) => {
                 "node(s) didn't match pod topology spread constraints (missing required label)"

@@ -41,7 +41,8 @@ pub(super) fn best_node(
         (1, nodes.iter().map(|info| balanced_allocation(&pod_requests, info)).collect()),
         // Not upstream. It outweighs spreading when a volume could hold only a small part of its request.
         (5, space),
-        // Not upstream. It outweighs all others, because on another node the pod would wait for its data.
+        // Not upstream. It outweighs all others: a `ReadWriteMany` PV passes the filters on every node, although its
+        // directory may exist on only one.
         (20, node_objects.iter().map(|node| host_data_score(world, pod, node)).collect()),
     ];
     let total = |index: usize| -> i64 {

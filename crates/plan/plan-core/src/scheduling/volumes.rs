@@ -8,6 +8,7 @@ use super::affinity::selects;
 use super::filter_failures::FilterFailure;
 use crate::ephemeral_volumes::{self, is_left_over, is_owned_by};
 use crate::holds::held_by;
+use crate::host_path::required_node;
 use crate::objects::{annotation, is_terminating, name, namespace, uid};
 use crate::phases::claim_phase;
 use crate::pods::claimed_volumes;
@@ -25,6 +26,8 @@ pub struct PodClaims<'w> {
     pub bound: Vec<&'w PersistentVolumeClaim>,
     /// The `WaitForFirstConsumer` PVCs, which are bound once a node is selected.
     pub delayed: Vec<&'w PersistentVolumeClaim>,
+    /// The bound PVCs whose `hostPath` data is on only one node, with that node.
+    host_data: Vec<(&'w PersistentVolumeClaim, &'w str)>,
 }
 
 impl PodClaims<'_> {
@@ -129,6 +132,7 @@ pub fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w>, Clai
                 return Err(ClaimProblem::Lost(claim_name));
             }
             claims.bound.push(claim);
+            claims.host_data.extend(required_node(world, pod, &claim_name).map(|node| (&**claim, node)));
         } else if waits_for_consumer(world, claim) && volume_name(claim).is_none() {
             claims.delayed.push(claim);
         } else {
@@ -161,7 +165,7 @@ pub fn is_read_write_once_pod(claim: &PersistentVolumeClaim) -> bool {
     modes.into_iter().any(|mode| mode == "ReadWriteOncePod")
 }
 
-/// Returns the node's volume affinity conflicts or, if there are none, the PVCs that cannot get a volume there.
+/// Returns the volumes that the node cannot reach or, if there are none, the PVCs that cannot get a volume there.
 pub(super) fn filter<'w>(world: &World, claims: &PodClaims<'w>, node: &Node) -> Vec<FilterFailure<'w>> {
     let has_node_conflict = |claim: &&PersistentVolumeClaim| {
         let affinity = named_volume(world, claim).and_then(|v| v.spec.as_ref()?.node_affinity.as_ref());
@@ -172,6 +176,9 @@ pub(super) fn filter<'w>(world: &World, claims: &PodClaims<'w>, node: &Node) -> 
     let conflicts: Vec<_> = bound.filter(has_node_conflict).map(FilterFailure::VolumeNodeConflict).collect();
     if !conflicts.is_empty() {
         return conflicts;
+    }
+    if let Some((claim, other)) = claims.host_data.iter().find(|(_, other)| *other != name(&node.metadata)) {
+        return vec![FilterFailure::HostDataOnOtherNode(claim, other)];
     }
     let has_no_volume = |claim: &&PersistentVolumeClaim| {
         let provisioned = class_name(claim)

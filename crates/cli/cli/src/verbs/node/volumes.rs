@@ -25,13 +25,16 @@ use crate::session::Session;
 /// The interval between progress lines of one move.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Moves come before volumes, so that a volume that arrives meanwhile is seen in one of them.
-const KINDS: [&str; 6] = [
+const KINDS: [&str; 9] = [
     "Node",
     "VolumeMove",
     "PersistentVolume",
     "PersistentVolumeClaim",
     "StandbyCopy",
     "VolumeSnapshotContent",
+    "Pod",
+    "StatefulSet",
+    "Deployment",
 ];
 
 /// Lists all objects of these kinds, in the given order.
@@ -130,7 +133,8 @@ pub(super) fn is_only_on(
     node: &str,
 ) -> bool {
     let nodes = world.nodes.iter().filter(|node| plan_core::storage::provisioner::is_on_node(volume, node));
-    home(world, volume) == node && nodes.count() == 1
+    (home(world, volume) == node && nodes.count() == 1)
+        || plan_core::host_path::only_node(world, volume) == Some(node)
 }
 
 /// Creates a move for each PVC, and waits for all. The first failure cancels the others, which could otherwise wait
@@ -273,5 +277,16 @@ mod tests {
         let others = volumes(&[("a", "data-db-0", ""), ("b", "released", "")]);
         assert_eq!(others, NodeVolumes { unclaimed: 1, ..NodeVolumes::default() });
         assert!(others.check("b", false).is_ok());
+    }
+
+    #[test]
+    fn host_path_data_is_only_on_its_recorded_node() {
+        let mut world = World::default();
+        let volume = json!({"metadata": {"name": "pv", "annotations": {plan_core::host_path::DATA_NODE: "b"}},
+            "spec": {"claimRef": {"namespace": "shop", "name": "data"}, "hostPath": {"path": "/mnt/data"}}});
+        world.apply(("v1", "PersistentVolume"), volume).unwrap();
+        world.apply(("v1", "Node"), json!({"metadata": {"name": "b"}})).unwrap();
+        let volume = world.volumes.get("", "pv").unwrap();
+        assert_eq!(["a", "b"].map(|node| is_only_on(&world, volume, node)), [false, true]);
     }
 }

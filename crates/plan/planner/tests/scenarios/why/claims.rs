@@ -306,3 +306,37 @@ fn pv_deletion_waits_for_pvc() {
     └ pvc/data-web-0 is bound to volume VOLUME
     "#);
 }
+
+#[test]
+fn host_path_data_keeps_its_pod_on_its_node() {
+    let mut sim = with_service();
+    crate::nodes::add_node(&mut sim, "node-b");
+    sim.edit("Node", "node-b", |node| node["spec"]["unschedulable"] = true.into());
+    let modes = json!(["ReadWriteOnce"]);
+    sim.create_object(volume("host", |pv| {
+        pv["spec"]["accessModes"] = modes.clone();
+        pv["spec"]["hostPath"]["path"] = "/mnt/data".into();
+    }));
+    let resources = json!({"requests": {"storage": "5Gi"}});
+    sim.create_object(claim(
+        "data",
+        json!({"accessModes": modes, "storageClassName": "shared", "resources": resources}),
+    ));
+    sim.settle();
+    sim.edit("PersistentVolume", "host", |pv| {
+        pv["metadata"]["annotations"][plan_core::host_path::DATA_NODE] = "node-b".into()
+    });
+    sim.create_object(
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "db", "namespace": "default"},
+        "spec": {"containers": [{"name": "main"}],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]}}),
+    );
+    sim.settle();
+    let text = why(&sim, "pod/db");
+    assert!(text.contains("pvc/data has its hostPath data on node node-b, and not on node-a"), "{text}");
+    assert!(text.contains("node/node-b is cordoned"), "{text}");
+
+    sim.edit("Pod", "db", |pod| pod["metadata"]["annotations"][plan_core::host_path::ACCEPT] = "true".into());
+    sim.settle();
+    assert_eq!(sim.pod("db").unwrap()["spec"]["nodeName"], "node-a");
+}
