@@ -75,6 +75,8 @@ pub(crate) struct DiskTable {
     pub(crate) pools: Mutex<HashMap<PathBuf, KnownPools>>,
     /// The sizes of the entries in the trash of each disk that may give way.
     pub(crate) spare_sizes: Mutex<HashMap<PathBuf, crate::trash_expiry::SpareSizes>>,
+    /// The size of each volume in bytes, as last scanned by a sync.
+    pub(crate) synced_sizes: Mutex<HashMap<String, u64>>,
     pub(crate) branches: crate::captures::Branches,
     pub(crate) cluster: Mutex<Option<Arc<dyn crate::Cluster>>>,
     /// Whether the last migration of each disk has succeeded.
@@ -96,6 +98,7 @@ impl DiskTable {
             sources: Mutex::default(),
             pools: Mutex::default(),
             spare_sizes: Mutex::default(),
+            synced_sizes: Mutex::default(),
             branches: Mutex::default(),
             cluster: Mutex::default(),
             migrated: Mutex::default(),

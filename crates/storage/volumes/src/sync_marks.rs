@@ -1,18 +1,22 @@
 //! Stores the marks of [`storage_plan::placement::reverts`] beside the data.
 
+use std::ffi::OsStr;
 use std::fs::{self, DirEntry, Metadata};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use serde::Deserialize;
+use storage_plan::file_access::databases::{Databases, FileType};
 use storage_plan::placement::reverts::{SentMarks, SyncMark, SyncMarks};
 
 use crate::files::{entries_if_exists, sync};
 use crate::image::{IMAGE, MOUNT};
 use crate::persistent::DATA;
 use crate::stored::{self, Stored};
-use crate::{Replica, VolumeError, Volumes, sector_file};
+use crate::{Replica, VolumeError, Volumes, sector_file, tree_size};
 
 const SENT_PREFIX: &str = "synced-to.";
 pub(crate) const RECEIVED: &str = "synced.json";
@@ -25,7 +29,25 @@ const SPOOL: u64 = u64::MAX;
 /// The age up to which a file or a volume is recent.
 const RECENT: Duration = Duration::from_hours(1);
 
+/// The state of a volume at a mark.
+#[derive(Clone, Copy)]
+pub(crate) struct Contents {
+    /// The creation time of the newest top-level entry.
+    newest: Option<u64>,
+    /// The size in kibibytes, unless it is unknown.
+    kib: Option<u64>,
+}
+
+/// The target of a link: the fields of a [`SyncMark`] and of [`Contents`]. Older releases wrote no size.
+#[derive(Deserialize)]
+struct Link(u64, i64, Option<u64>, #[serde(default)] Option<u64>);
+
 impl Volumes {
+    /// Sets the size for the next marks of a volume, which then need no scan of their own.
+    pub fn set_synced_size(&self, name: &str, bytes: u64) {
+        self.table.synced_sizes.lock().insert(name.to_owned(), bytes);
+    }
+
     /// Durably records a sync to the node `target`, with the creation time of the volume's newest top-level entry.
     ///
     /// # Errors
@@ -44,7 +66,8 @@ impl Volumes {
             (false, false) => ANY_TIME,
         };
         let newest = sample.iter().map(creation_time).max();
-        write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
+        let kib = self.table.synced_sizes.lock().get(name).map(|bytes| bytes >> 10);
+        write(&dir, &format!("{SENT_PREFIX}{target}"), mark, Contents { newest, kib })
     }
 
     /// Returns the intact marks. `replaced` has the directories of the data that restores replaced. Mounts nothing.
@@ -62,8 +85,10 @@ impl Volumes {
         let latest = sent.iter().max_by_key(|(_, (mark, _))| mark.time);
         let emptied = latest.filter(|(_, (_, is_emptied))| *is_emptied);
         let link = emptied.map(|(target, _)| read_link_mark(&dir.join(format!("{SENT_PREFIX}{target}"))));
-        let has_lost_data =
-            link.transpose()?.and_then(Stored::intact).is_some_and(|(_, newest)| newest != Some(SPOOL));
+        let has_lost_data = link
+            .transpose()?
+            .and_then(Stored::intact)
+            .is_some_and(|(_, before)| before.newest != Some(SPOOL) && !is_rebuilt(&dir, before));
         Ok(SyncMarks {
             sent,
             has_lost_data,
@@ -94,7 +119,7 @@ fn sent_marks(dir: &Path) -> Result<SentMarks, VolumeError> {
     let mut marks = SentMarks::new();
     for link in entries_if_exists(dir)? {
         if let Some(target) = link.strip_prefix(SENT_PREFIX)
-            && let Stored::Intact((mark, newest)) = read_link_mark(&dir.join(&link))?
+            && let Stored::Intact((mark, Contents { newest, .. })) = read_link_mark(&dir.join(&link))?
         {
             marks.insert(target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(dir, newest))));
         }
@@ -110,11 +135,36 @@ fn is_emptied(dir: &Path, newest: u64) -> bool {
     top_level(dir).is_some_and(|mut entries| entries.all(|entry| !is_copy && is_new(entry)))
 }
 
+/// Returns whether an emptied volume has at least half of its size again. A new database is never the old one.
+fn is_rebuilt(dir: &Path, before: Contents) -> bool {
+    let data = data_dir(dir);
+    top_level(dir).is_some_and(|mut entries| entries.next().is_some())
+        && !has_database(&data)
+        && before.kib.is_some_and(|kib| tree_size(&data).bytes >> 10 >= kib / 2)
+}
+
+/// Returns whether `data`, or a sample of the two levels below it, has a database.
+fn has_database(data: &Path) -> bool {
+    let file_type = |path: &Path| Some(FileType::new(data.join(path).symlink_metadata().ok()?.is_dir()));
+    let children = |parent: &Path| {
+        let dir = (file_type(parent) == Some(FileType::Directory)).then(|| data.join(parent));
+        let entries = dir.and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten();
+        Vec::from_iter(entries.take(SAMPLE_SIZE).map(|entry| parent.join(entry.file_name())))
+    };
+    let first = children(Path::new(""));
+    let second = Vec::from_iter(first.iter().flat_map(|parent| children(parent)));
+    let paths = first.iter().chain(&second).map(|path| path.as_os_str().as_bytes()).chain([&b""[..]]);
+    !Databases::find(paths, &|path| file_type(Path::new(OsStr::from_bytes(path)))).is_empty()
+}
+
+fn data_dir(dir: &Path) -> PathBuf {
+    if dir.join(IMAGE).exists() { dir.join(MOUNT).join(DATA) } else { dir.join(DATA) }
+}
+
 /// Returns the entries that `rm -r *` removes, or `None` for a block device or an image that is not mounted.
 fn top_level(dir: &Path) -> Option<impl Iterator<Item = io::Result<Metadata>>> {
-    let data = if dir.join(IMAGE).exists() { dir.join(MOUNT).join(DATA) } else { dir.join(DATA) };
     let is_hidden = |entry: &DirEntry| entry.file_name().as_encoded_bytes().starts_with(b".");
-    let entries = fs::read_dir(data).ok()?.filter(move |entry| !entry.as_ref().is_ok_and(is_hidden));
+    let entries = fs::read_dir(data_dir(dir)).ok()?.filter(move |entry| !entry.as_ref().is_ok_and(is_hidden));
     Some(entries.map(|entry| entry?.metadata()))
 }
 
@@ -126,21 +176,24 @@ fn created(entry: &Metadata) -> Option<u64> {
     entry.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }
 
-/// Returns the mark in a link, and the creation time of the newest top-level entry.
-pub(crate) fn read_link_mark(link: &Path) -> Result<Stored<(SyncMark, Option<u64>)>, VolumeError> {
+/// Returns the mark in a link, and the state of its volume at that time.
+pub(crate) fn read_link_mark(link: &Path) -> Result<Stored<(SyncMark, Contents)>, VolumeError> {
     stored::read_link(link, |target| {
-        let (generation, time, newest) = serde_json::from_str(target).ok()?;
-        Some((SyncMark { generation, time }, newest))
+        let Link(generation, time, newest, kib) = serde_json::from_str(target).ok()?;
+        Some((SyncMark { generation, time }, Contents { newest, kib }))
     })
 }
 
 /// The link is short enough to need no data block on a full disk.
-fn write(dir: &Path, name: &str, mark: SyncMark, newest: Option<u64>) -> Result<(), VolumeError> {
+fn write(dir: &Path, name: &str, mark: SyncMark, contents: Contents) -> Result<(), VolumeError> {
     let link = dir.join(name);
     let temporary = dir.join("synced.new");
     // If a leftover cannot be removed, the next call reports that.
     let _ = fs::remove_file(&temporary);
-    let written = symlink(serde_json::json!([mark.generation, mark.time, newest]).to_string(), &temporary);
+    let written = symlink(
+        serde_json::json!([mark.generation, mark.time, contents.newest, contents.kib]).to_string(),
+        &temporary,
+    );
     written.and_then(|()| fs::rename(&temporary, &link)).map_err(VolumeError::io("write", &link))?;
     sync(dir)
 }
@@ -168,8 +221,41 @@ mod tests {
         check(&save, false);
         check(&|| fs::remove_file(data.join("dump")), true);
 
-        write(data.parent().unwrap(), "synced-to.b", mark, Some(SPOOL)).unwrap();
+        write(data.parent().unwrap(), "synced-to.b", mark, Contents { newest: Some(SPOOL), kib: None })
+            .unwrap();
         let marks = volumes.sync_marks("v", &[]).unwrap();
         assert_eq!((marks.sent["b"], marks.has_lost_data), ((mark, true), false));
+    }
+
+    #[test]
+    fn volume_that_is_rebuilt_to_a_similar_size_has_lost_no_data() {
+        let (_dir, volumes) = open();
+        for (name, file, kib_before, has_lost_data) in [
+            ("site", "www/index.html", 64, false),
+            ("smaller", "www/index.html", 1024, true),
+            ("database", "18/docker/PG_VERSION", 64, true),
+        ] {
+            let data = volumes.provision(&spec(name)).unwrap();
+            volumes.set_synced_size(name, kib_before << 10);
+            volumes.set_sync_mark(name, "b", SyncMark::default()).unwrap();
+            let dir = data.parent().unwrap();
+            let (_, contents) = read_link_mark(&dir.join("synced-to.b")).unwrap().intact().unwrap();
+            let path = data.join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, vec![7; 60 << 10]).unwrap();
+            assert_eq!(!is_rebuilt(dir, contents), has_lost_data, "{name}");
+        }
+    }
+
+    #[test]
+    fn mark_without_a_size_is_intact() {
+        let (_dir, volumes) = open();
+        let data = volumes.provision(&spec("v")).unwrap();
+        symlink(format!("[1,2,{ANY_TIME}]"), data.with_file_name("synced-to.b")).unwrap();
+        let marks = volumes.sync_marks("v", &[]).unwrap();
+        assert_eq!(
+            (marks.sent["b"], marks.has_lost_data),
+            ((SyncMark { generation: 1, time: 2 }, true), true)
+        );
     }
 }

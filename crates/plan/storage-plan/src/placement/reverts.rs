@@ -38,7 +38,7 @@ pub struct SyncMarks {
     pub replaced: SentMarks,
     /// The replica's mark.
     pub received: Option<SyncMark>,
-    /// Whether the volume was emptied, and is no spool whose files come and go.
+    /// Whether the volume was emptied, is no spool whose files come and go, and has not been rebuilt.
     pub has_lost_data: bool,
 }
 

@@ -80,7 +80,7 @@ impl Source {
                 let added_bytes = tree::measure(&difference.changed)?.apparent_bytes;
                 self.measures.apparent_bytes = self.measures.apparent_bytes.max(added_bytes);
             }
-            None => self.measures = tree::measure(&listing)?,
+            None => self.set_measures(tree::measure(&listing)?),
         }
         let samples = std::mem::take(&mut self.samples);
         // The renames of a pass have the number before its own.
@@ -128,8 +128,13 @@ impl Source {
     pub(super) fn measure_capture(&mut self) -> Result<Option<Measures>, Error> {
         let listing: Option<Listing> = self.unmeasured.take();
         let measures = listing.as_ref().map(tree::measure).transpose()?;
-        self.measures = measures.unwrap_or(self.measures);
+        self.set_measures(measures.unwrap_or(self.measures));
         Ok(measures)
+    }
+
+    fn set_measures(&mut self, measures: Measures) {
+        self.measures = measures;
+        self.volumes.set_synced_size(&self.name, measures.usage.bytes);
     }
 
     pub(super) fn report_damage(&self, path: &[u8], offset: u64) {
