@@ -324,7 +324,7 @@ fn host_path_data_keeps_its_pod_on_its_node() {
     ));
     sim.settle();
     sim.edit("PersistentVolume", "host", |pv| {
-        pv["metadata"]["annotations"][plan_core::host_path::DATA_NODE] = "node-b".into()
+        pv["metadata"]["annotations"][plan_core::host_path::DATA_NODE] = "node-b".into();
     });
     sim.create_object(
         json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "db", "namespace": "default"},
