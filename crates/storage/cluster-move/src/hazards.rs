@@ -22,7 +22,7 @@ pub const UNKNOWN_MANAGER: &str = "UnknownManager";
 pub const UNMOVED_DATA: &str = "UnmovedData";
 /// The reason that `--skip-unreadable` accepts: the user may not list objects that the pods need.
 pub const UNREADABLE_OBJECTS: &str = "UnreadableObjects";
-/// The reason that `--use-existing` accepts: the destination has another object with the name of one that the pods need.
+/// The reason that `--use-existing` accepts: an object that the pods need differs at the destination.
 pub const DIFFERENT_OBJECT: &str = "DifferentObject";
 
 /// The objects of the source or the destination.
