@@ -57,11 +57,11 @@ const SHARED_DIRS: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
 /// The reason why backups and restores leave a path alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// It is, contains or lies in a directory of stead.
+    /// It overlaps a directory of stead.
     Stead,
     /// It is a file, a socket or a device.
     NotDirectory,
-    /// It is, contains or lies in a directory of the system. The reasons of later releases also read as this.
+    /// It overlaps a directory of the system. The reasons of later releases also read as this.
     #[serde(other)]
     System,
 }
