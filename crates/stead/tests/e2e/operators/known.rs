@@ -218,7 +218,7 @@ fn rehearsal_of_an_application_with_such_a_database_verifies_only_its_data() {
     assert_contains(&refusal, &format!("a rehearsal cannot start deployment/app: {reason}"));
     assert_contains(&output_of(&stead, "restore app --dry-run"), "uses cluster/pg, which keeps its data");
 
-    stead.run("set env deploy/app VERSION=2");
+    stead.run("set image deploy/app main=busybox:latest");
     stead.run("rollout status deploy/app --timeout=3m");
     let refusal = stead.expect_failure("rollout undo deploy/app --with-data --yes");
     assert_contains(&refusal, "the update may have migrated cluster/pg");

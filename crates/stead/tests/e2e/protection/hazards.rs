@@ -91,7 +91,7 @@ fn restore_stops_if_the_configuration_or_the_image_cannot_return() {
     stead.run("rollout status sts/db --timeout=3m");
     stead.run("annotate sts/db stead.dev/snapshot-before-update=true");
     until("the configuration is recorded", || stead.run("get secrets -o name").contains("-baseline"));
-    stead.run("set env sts/db VERSION=2");
+    stead.run("set image sts/db main=busybox:latest");
     stead.run("rollout status sts/db --timeout=3m");
     let refusal = stead.expect_failure("rollout undo sts/db --with-data --yes");
     assert_contains(&refusal, "configmap/large was too large to save");
@@ -100,6 +100,6 @@ fn restore_stops_if_the_configuration_or_the_image_cannot_return() {
     stead.run("volume snapshot sts/db --name built");
     stead.run(&format!("image import '{}' --name busybox", images::archive("curl").display()));
     let refusal = stead.expect_failure("restore db --from built --yes");
-    assert_contains(&refusal, "busybox is no longer the image that wrote the snapshot's data");
+    assert_contains(&refusal, "busybox:latest is no longer the image that wrote the snapshot's data");
     stead.run("restore db --from built --accept OtherVersion --dry-run");
 }

@@ -37,7 +37,8 @@ fn volume_is_synced_and_restored_from_its_snapshot_and_its_backup() {
     let checksums = server.shell("db-0", "md5sum /d/big /d/id");
     assert_syncs(&server, &server);
     for (source, value) in [("kept", "snapshot"), (BACKUP, "backup")] {
-        server.run(&format!("restore db --from {source} --yes"));
+        // The sample was written by another build of the image.
+        server.run(&format!("restore db --from {source} --accept OtherVersion --yes"));
         expect_value(&server, "db-0", value);
         assert_eq!(server.shell("db-0", "md5sum /d/big /d/id"), checksums);
     }
