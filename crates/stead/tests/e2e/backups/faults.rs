@@ -162,7 +162,7 @@ fn faults_during_a_backup_end_in_a_clear_status_and_harm_no_earlier_backup() {
 
     let leader = &cluster.servers[cluster.leader()];
     sql(leader, "drop table t");
-    leader.run("backup restore s3 --only pvc/data-postgres-0 --yes");
+    leader.run("backup restore s3 --only pvc/data-postgres-0 --accept PartialGroup --yes");
     leader.wait_for_pod_ready("postgres-0");
     assert_eq!(sql(leader, &format!("select count(*) from t where id <= {acknowledged}")), acknowledged);
 
