@@ -22,7 +22,8 @@ async function expectListed(page, names) {
 
 async function openWorkload(page, name) {
   await page.getByRole("link", { name: "stead", exact: true }).click();
-  await section(page, "Workloads").getByRole("link", { name, exact: true }).click();
+  // A click is lost if a change of status moves the row while the button is down.
+  await section(page, "Workloads").getByRole("link", { name, exact: true }).press("Enter");
 }
 
 async function linkSurvivesTheLogin(page, address) {
