@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::name::{CopyName, Origin};
 pub use self::position::{InvalidPoint, Point, Position};
-pub use self::rank::{Ranking, Versions, order, rank};
+pub use self::rank::{Ranking, Versions, in_order, order, rank};
 
 /// The number of forks that a lineage keeps. A copy from before them counts as diverged.
 const MAX_FORKS: usize = 32;

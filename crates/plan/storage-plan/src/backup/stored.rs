@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::gaps::{Gap, GapKind};
 use super::selection::Source;
-use crate::copies::{Version, compare, rank};
+use crate::copies::{Version, compare, in_order};
 
 /// The annotation of a PVC or PV whose directory was replaced on purpose. Its value is the ID of its last backup.
 pub const REPLACED_ANNOTATION: &str = "stead.dev/replaced-since-backup";
@@ -111,7 +111,7 @@ impl StoredVolume {
     }
 }
 
-/// Orders backups or snapshots by [`rank`], newest first. Those without a rank keep their order.
+/// Orders backups or snapshots, newest first. Those without a rank keep their order.
 pub fn newest_first<'v, T>(series: Vec<T>, volumes: impl Fn(&T) -> &'v [StoredVolume]) -> Vec<T> {
     // Only a position shows whether two PVs of one PVC have the same history.
     let named = |copy: &'v StoredVolume| {
@@ -119,9 +119,9 @@ pub fn newest_first<'v, T>(series: Vec<T>, volumes: impl Fn(&T) -> &'v [StoredVo
         (if is_of_claim { copy.label() } else { copy.volume.clone() }, &copy.version)
     };
     let entries = series.into_iter().map(|entry| (Vec::from_iter(volumes(&entry).iter().map(named)), entry));
-    let ranking =
-        rank(entries, |(copies, _)| copies.iter().map(|(name, version)| (&**name, *version)).collect());
-    ranking.into_vec().into_iter().map(|(_, entry)| entry).collect()
+    let ordered =
+        in_order(entries, |(copies, _)| copies.iter().map(|(name, version)| (&**name, *version)).collect());
+    ordered.into_iter().map(|(_, entry)| entry).collect()
 }
 
 /// Applies the newest-copy rule to a series, newest first, with the volumes of each entry and whether a retention

@@ -7,7 +7,7 @@ use plan_core::World;
 use plan_core::storage::{claim_record, disk_failure, provisioner};
 use serde::{Deserialize, Serialize};
 
-use super::{Relation, Role, StoredCopy, Version, Versions, compare, rank};
+use super::{Relation, Role, StoredCopy, Version, Versions, compare, in_order};
 
 /// The copies of one PVC on all nodes and in all repositories.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -132,8 +132,7 @@ impl CopyList {
         let mut items: Vec<_> = list.items.into_iter().map(|item| (item.version(), item)).collect();
         // The copies of different PVs have no rank.
         items.sort_by_key(|(version, item)| Reverse((Some(&*item.copy.volume) == bound, version.time)));
-        let mut items =
-            rank(items, |(version, item)| Versions::from([(&*item.copy.volume, version)])).into_vec();
+        let mut items = in_order(items, |(version, item)| Versions::from([(&*item.copy.volume, version)]));
         items.sort_by_key(|(_, item)| Some(&*item.copy.volume) != bound);
         if let Some((newest, first)) = items.first().cloned() {
             for (version, item) in items.iter_mut().filter(|(_, item)| item.copy.volume == first.copy.volume)

@@ -25,30 +25,29 @@ impl<C> Ranking<C> {
     pub fn only(&self) -> Option<&C> {
         if let [only] = &self.newest[..] { Some(only) } else { None }
     }
+}
 
-    /// Returns all candidates. Each precedes those that it follows.
-    pub fn into_vec(mut self) -> Vec<C> {
-        self.newest.append(&mut self.older);
-        self.newest
-    }
+/// Orders states of a group, so that each precedes those that it follows. Those without a rank keep their order.
+pub fn in_order<C>(candidates: impl IntoIterator<Item = C>, versions: impl Fn(&C) -> Versions<'_>) -> Vec<C> {
+    let candidates: Vec<C> = candidates.into_iter().collect();
+    let states: Vec<Versions<'_>> = candidates.iter().map(versions).collect();
+    let sorted = sort(states.len(), &|index, other| order(&states[index], &states[other]));
+    let mut candidates: Vec<Option<C>> = candidates.into_iter().map(Some).collect();
+    sorted.into_iter().filter_map(|index| candidates[index].take()).collect()
 }
 
 /// Ranks states of a group. Of equal candidates, the first is the newest, so their order expresses a preference.
 pub fn rank<C>(candidates: impl IntoIterator<Item = C>, versions: impl Fn(&C) -> Versions<'_>) -> Ranking<C> {
-    let candidates: Vec<C> = candidates.into_iter().collect();
-    let states: Vec<Versions<'_>> = candidates.iter().map(versions).collect();
-    let relation = |index: usize, other: usize| order(&states[index], &states[other]);
-
-    let sorted = sort(states.len(), &relation);
+    let sorted = in_order(candidates, &versions);
+    let states: Vec<Versions<'_>> = sorted.iter().map(&versions).collect();
     let is_newest =
-        |place: usize| sorted[..place].iter().all(|earlier| relation(*earlier, sorted[place]).is_none());
-    let is_newest: Vec<bool> = (0..sorted.len()).map(is_newest).collect();
+        |place: usize| states[..place].iter().all(|earlier| order(earlier, &states[place]).is_none());
+    let are_newest: Vec<bool> = (0..sorted.len()).map(is_newest).collect();
 
-    let mut candidates: Vec<Option<C>> = candidates.into_iter().map(Some).collect();
     let mut ranking = Ranking { newest: Vec::new(), older: Vec::new() };
-    for (index, is_newest) in sorted.into_iter().zip(is_newest) {
+    for (candidate, is_newest) in sorted.into_iter().zip(are_newest) {
         let list = if is_newest { &mut ranking.newest } else { &mut ranking.older };
-        list.extend(candidates[index].take());
+        list.push(candidate);
     }
     ranking
 }

@@ -80,11 +80,20 @@ fn rank_follows_the_history_and_no_clock() {
         let is_last = |index: &usize| captures[index + 1..].iter().all(|later| !later.seen.contains(index));
         let last: BTreeSet<usize> = (0..captures.len()).filter(is_last).collect();
         assert_eq!(BTreeSet::from_iter(ranking.newest.clone()), last, "{seed}");
-        let sorted = ranking.into_vec();
+        let sorted = [ranking.newest, ranking.older].concat();
         for (place, index) in sorted.iter().enumerate() {
             assert!(sorted[..place].iter().all(|earlier| !captures[*index].seen.contains(earlier)), "{seed}");
         }
     }
+}
+
+#[test]
+fn copy_without_a_position_does_not_overtake_later_ones() {
+    let captured =
+        |sequence| Version { position: Some(Position::root(1).at(sequence)), ..Version::default() };
+    let series = [("third", Some(captured(3))), ("second", Some(captured(2))), ("of 0.5", None)];
+    let ordered = in_order(series, |(_, version)| version.iter().map(|version| ("pv", version)).collect());
+    assert_eq!(Vec::from_iter(ordered.iter().map(|(name, _)| *name)), ["third", "second", "of 0.5"]);
 }
 
 #[test]

@@ -53,6 +53,14 @@ fn copies_link_replicas_that_were_rebuilt_in_turn() {
 }
 
 #[test]
+fn earlier_volume_is_no_ancestor_of_data_that_was_restored_from_its_successor() {
+    let mut model = Model::after(1, &[Recreate, Recreate, Snapshot, Recreate, RollBack(0), ExpireSnapshot]);
+    model.lacks_positions = true;
+    let chosen = model.choose(&Request::default()).unwrap().chosen;
+    assert!(chosen.as_ref().is_err_and(|refusal| matches!(refusal, Refusal::Ambiguous { .. })), "{chosen:?}");
+}
+
+#[test]
 fn recreated_workload_needs_a_choice_once_it_has_copies() {
     let mut model = Model::after(1, &[BackUp, Recreate]);
     assert_eq!(proposal(&model), "pv001");

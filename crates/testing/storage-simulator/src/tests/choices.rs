@@ -66,6 +66,15 @@ fn recreated_set_gets_its_former_volume_unless_it_has_copies_of_its_own() {
 }
 
 #[test]
+fn volume_that_was_never_captured_does_not_outrank_a_later_snapshot() {
+    let recreate = [Write(2), Recreate(Queue, "a"), Write(2)];
+    let snapshot = [Snapshot(Queue), Settle];
+    let restore = [RollBack(Queue), Settle, Write(2), RestoreNewest(Queue)];
+    let report = check(&[&[Deploy(Queue, "a")][..], &recreate, &snapshot, &recreate, &restore].concat());
+    assert_eq!(report.chosen, snapshots(&report), "\n{report}");
+}
+
+#[test]
 #[ignore = "needs /dev/shm"]
 fn nightly_snapshot_on_the_old_node_is_restored_after_a_fault_at_each_step() {
     for fault in Fault::OF_PROCESSES {

@@ -12,7 +12,7 @@ use jiff::Timestamp;
 use plan_core::recovery::Purpose;
 
 use crate::backup::ancestry::{Ancestry, Stamp};
-use crate::copies::{Position, Version, Versions, order, rank};
+use crate::copies::{Position, Version, Versions, in_order, order};
 
 /// A backup, as the listing of its repository describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub fn version(sequence: Option<u64>, time: Timestamp) -> Version {
 pub fn newest_first(backups: &[Listed]) -> Vec<&Listed> {
     let mut backups = Vec::from_iter(backups);
     backups.sort_by_key(|backup| backup.missing);
-    rank(backups, |backup| versions(&backup.version)).into_vec()
+    in_order(backups, |backup| versions(&backup.version))
 }
 
 fn versions(version: &Version) -> Versions<'_> {
@@ -232,7 +232,7 @@ fn history<'l>(tip: &Tip<'l>, newest_first: &[&'l Listed]) -> History<'l> {
             let number = backup.stamp.and_then(|stamp| tip.ancestry.ordinal(stamp));
             (*backup, version(number, backup.version.time))
         });
-        let ranked = rank(counted, |(_, version)| versions(version)).into_vec();
+        let ranked = in_order(counted, |(_, version)| versions(version));
         earlier = ranked.into_iter().map(|(backup, _)| backup).collect();
     }
     History { later, base, earlier }

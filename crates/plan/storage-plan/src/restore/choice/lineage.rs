@@ -66,8 +66,7 @@ impl Tip {
             kinship
         } else if self.volume == copy.volume && has_lost_version(copy) {
             Kinship::Diverged
-        } else if self.volume != copy.volume && !self.was_filled_from_before(claim.last_time_of(&copy.volume))
-        {
+        } else if self.volume != copy.volume && !self.was_filled_from(claim, &copy.volume) {
             Kinship::Unrelated
         } else if compare(&Version { position: None, ..self.version.clone() }, &copy.version).covers() {
             Kinship::Ancestor
@@ -112,10 +111,14 @@ impl Tip {
         self.is_live || has_replaced_its_volume || knows_its_forks
     }
 
-    /// Returns whether a restore has given the volume data from the time of an earlier one, whose last copy is from
-    /// `end`. The restored copy itself may have expired since.
-    fn was_filled_from_before(&self, end: Option<Timestamp>) -> bool {
-        self.version.lineage.0.iter().any(|fork| Some(fork.from) <= end || Some(fork.from) < self.created)
+    /// Returns whether a restore has given the volume data from the time of an earlier one. The restored copy itself
+    /// may have expired since, so only the earlier volume itself shows when that time ended.
+    fn was_filled_from(&self, claim: &Claim, earlier: &str) -> bool {
+        let end = claim.last_time_of(earlier);
+        let is_end_known =
+            claim.own_copies().any(|item| item.copy.name == earlier && item.copy.role == Role::Trash);
+        let created = self.created.filter(|_| !is_end_known);
+        self.version.lineage.0.iter().any(|fork| Some(fork.from) <= end || Some(fork.from) < created)
     }
 }
 

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use super::subject::{Snapshot, SnapshotPart};
 use super::{Claim, Purpose, Request, State, Subject};
 use crate::copies::list::ListedCopy;
-use crate::copies::{Role, StoredCopy, Version, rank};
+use crate::copies::{Role, StoredCopy, Version, in_order};
 use crate::restore::CopyKind;
 pub use volumes::before_promotion;
 pub(super) use volumes::named_volume;
@@ -31,7 +31,7 @@ pub(super) fn list(subject: &Subject, request: &Request<'_>) -> Vec<State> {
         }
     }
     states.sort_by_cached_key(|state| Reverse(state.time_key()));
-    let ranked = rank(states, State::versions).into_vec().into_iter().enumerate();
+    let ranked = in_order(states, State::versions).into_iter().enumerate();
     ranked.map(|(place, state)| State { place: Some(place), ..state }).collect()
 }
 

@@ -13,7 +13,7 @@ use plan_core::storage::provisioner::{PROVISIONER, is_provisioned_by_stead};
 
 use super::Members;
 use crate::copies::list::{CopyList, ListedCopy};
-use crate::copies::{CopyName, Lineage, Origin, Position, Role, Version, Versions, rank};
+use crate::copies::{CopyName, Lineage, Origin, Position, Role, Version, Versions, in_order};
 use crate::group::SNAPSHOT_LABEL;
 use crate::group::snapshot::versions;
 
@@ -141,10 +141,10 @@ impl Claim {
         let newest = |volume: &str| self.newest_of(volume).map(|item| &item.copy.version);
         let ends =
             names.into_iter().map(|name| (name, newest(name).filter(|version| version.position.is_some())));
-        let ranking = rank(ends, |(_, end): &(&String, Option<&Version>)| {
+        let ordered = in_order(ends, |(_, end): &(&String, Option<&Version>)| {
             Versions::from_iter(end.map(|end| ("", end)))
         });
-        ranking.into_vec().into_iter().map(|(name, _)| name).collect()
+        ordered.into_iter().map(|(name, _)| name).collect()
     }
 
     /// Returns the volume that the PVC has, or had last.
