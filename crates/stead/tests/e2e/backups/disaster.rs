@@ -273,8 +273,8 @@ fn viewer_lists_the_copies(stead: &Stead) {
         Vec::from_iter(rows.map(|row| [row[0], row[1], row[5]].join(" "))),
         [
             "live newest node",
-            "superseded diverged node",
             "standby older node",
+            "superseded diverged node",
             "backup older backuprepository"
         ],
         "{table}"
