@@ -388,6 +388,7 @@ fn deleted_node_reregisters_and_its_pods_keep_running() {
     assert_ne!(stead.field("nodes", ".items[0].metadata.uid"), node, "it is another");
     stead.apply(&pod("next", COUNTER_SCRIPT, dir.path(), "Always"));
     stead.wait("condition=Ready", "pod/next");
+    stead.wait("condition=Ready", "pod/counter");
     assert_eq!(container_status(&stead, "counter", "containerID"), id);
     assert_eq!(container_status(&stead, "counter", "restartCount"), "0");
     assert_eq!(stead.field("pod/counter", ".metadata.uid"), uid);

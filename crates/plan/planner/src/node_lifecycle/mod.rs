@@ -2,7 +2,7 @@
 //!
 //! After the grace period, the node's conditions become `Unknown`, its pods are marked not Ready, and it is tainted
 //! ([`taints`]). Heartbeat times are in [`World::heartbeats`]. Missing heartbeats do not prove that the pods' processes
-//! have stopped, so this controller never deletes a pod.
+//! have stopped, so this controller never deletes a pod. The pods of a deleted Node are also marked not Ready.
 
 mod reboot;
 mod taints;
@@ -59,7 +59,14 @@ impl Planner for NodeLifecycle {
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
-            Object::Node(_) => world.nodes.iter().map(|node| Key::from_meta(&node.metadata)).collect(),
+            Object::Node(changed) => {
+                let others = world.nodes.iter().filter(|node| node.metadata.name != changed.metadata.name);
+                others.chain([changed]).map(|node| Key::from_meta(&node.metadata)).collect()
+            }
+            Object::Pod(pod) if pods::is_ready(pod) => {
+                let missing = pods::node_name(pod).filter(|node| world.nodes.get("", node).is_none());
+                Vec::from_iter(missing.map(|node| Key::new("", node)))
+            }
             Object::Lease(lease) if fencing::fence_timeout(lease).is_some() => {
                 vec![Key::new("", name(&lease.metadata))]
             }
@@ -69,10 +76,13 @@ impl Planner for NodeLifecycle {
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan { independent: true, ..Plan::default() };
-        let Some(node) = world.nodes.get("", &key.name).filter(|node| !is_terminating(&node.metadata)) else {
+        let Some(node) = world.nodes.get("", &key.name) else {
+            for pod in pods_on(world, &key.name).filter(|pod| pods::is_ready(pod)) {
+                do_plan_unready_pod(pod, now, &mut plan);
+            }
             return plan;
         };
-        if do_plan_unknown_conditions(world, node, now, &mut plan) {
+        if is_terminating(&node.metadata) || do_plan_unknown_conditions(world, node, now, &mut plan) {
             return plan;
         }
         taints::do_plan_taints(world, node, now, &mut plan);
@@ -150,13 +160,17 @@ fn do_plan_unready_pods(world: &World, node: &Node, now: Timestamp, plan: &mut P
     let since = not_ready.last_transition_time.as_ref().map_or(now, |time| time.0);
     let is_stale = |pod: &&Pod| pods::ready_since(pod).is_some_and(|ready| ready <= since);
     for pod in pods_on(world, name(&node.metadata)).map(|pod| &**pod).filter(is_stale) {
-        let unready = pods::condition(pod, "Ready").cloned().map(|mut ready| {
-            ready.status = "False".to_owned();
-            ready.last_transition_time = Some(time(now));
-            ready
-        });
-        plan.actions.extend(unready.map(|unready| status_with_condition(pod, unready)));
-        let message = "Node is not ready".to_owned();
-        plan.record(&object_ref(pod), EventType::Warning, reasons::NODE_NOT_READY, message);
+        do_plan_unready_pod(pod, now, plan);
     }
+}
+
+fn do_plan_unready_pod(pod: &Pod, now: Timestamp, plan: &mut Plan) {
+    let unready = pods::condition(pod, "Ready").cloned().map(|mut ready| {
+        ready.status = "False".to_owned();
+        ready.last_transition_time = Some(time(now));
+        ready
+    });
+    plan.actions.extend(unready.map(|unready| status_with_condition(pod, unready)));
+    let message = "Node is not ready".to_owned();
+    plan.record(&object_ref(pod), EventType::Warning, reasons::NODE_NOT_READY, message);
 }

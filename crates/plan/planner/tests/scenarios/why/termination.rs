@@ -103,6 +103,20 @@ fn pod_on_unreachable_node_is_not_reported_healthy() {
 }
 
 #[test]
+fn set_on_deleted_node_is_not_reported_healthy() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
+    sim.remove("Node", "node-a", &[]);
+    sim.settle();
+    insta::assert_snapshot!(why(&sim, "sts/web"), @r#"
+    statefulset/web is waiting for web-0 to be Ready
+    └ pod/web-0 is on node node-a, which is not reporting its status
+      └ node/node-a is not registered
+        → join the machine that has this name, with --node-name node-a
+        → or recreate the pod or PersistentVolume with the name of an existing node: stead get nodes
+    "#);
+}
+
+#[test]
 fn reports_deadline_of_self_fencing_node() {
     let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit("Node", "node-a", |node| {
