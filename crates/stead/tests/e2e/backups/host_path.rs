@@ -69,7 +69,12 @@ fn back_up_and_restore(offsite: &OffsiteStorage, dir: &Path) {
     // The other node is idle, and would otherwise get the pod.
     fs::remove_dir_all(dir).expect("removed");
     server.run("delete pod db-0");
-    let why = wait_for_why(&server, "sts/db", "is missing on node b");
+    restore_as_advised(&server, "b", dir);
+}
+
+/// Waits until `sts/db` lacks its directory on `node`, and runs the restore that `stead why` prints.
+fn restore_as_advised(server: &Stead, node: &str, dir: &Path) {
+    let why = wait_for_why(server, "sts/db", &format!("is missing on node {node}"));
     assert!(!dir.exists(), "{why}");
     let advice =
         why.split('`').find_map(|part| part.strip_prefix("stead backup restore")).expect("a command");
@@ -108,4 +113,27 @@ fn host_path_data_returns_or_its_pod_waits() {
     stead.run(&format!("annotate {advice}"));
     stead.wait_for_pod_ready("linked-0");
     wait_for_data_node(&stead, "linked", "a");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn host_path_data_of_a_removed_node_is_restored_where_its_pod_waits() {
+    let (offsite, hosts) = (OffsiteStorage::new(), Hosts::new(3));
+    let dir = offsite.path("tutorial/data");
+    let server = hosts.up(0, &["busybox"], &[]);
+    let token = server.run("node token --worker");
+    let mut lost = hosts.join(1, &token, &["busybox"], &[]);
+    server.run("cordon a");
+    start_set(&server, "db", &dir);
+    server.shell("db-0", "echo precious > /data/row");
+    server.run(&offsite.backup_command("create", "--init"));
+    let _spare = hosts.join(2, &token, &["busybox"], &[]);
+
+    lost.kill();
+    fs::remove_dir_all(&dir).expect("removed");
+    server.run("delete node b");
+    wait_for_why(&server, "sts/db", "node/b is not registered");
+    server.run("delete pod db-0 --force --grace-period=0");
+    restore_as_advised(&server, "c", &dir);
+    wait_for_data_node(&server, "db", "c");
 }

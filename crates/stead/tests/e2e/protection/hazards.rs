@@ -1,10 +1,15 @@
 //! The data that a restore leaves alone, and the hazards at which it stops.
 
+use std::fs;
+
 use serde_json::json;
 
 use super::{assert_contains, container_of, deploy, expect_log, manifest, output_of, workload_of};
 use crate::backups::OffsiteStorage;
 use crate::harness::{Stead, images, until};
+
+const PHOTOS: &str = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: photos}, \
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}";
 
 /// Deploys `deploy/NAME` with its own PVC and the PVC `photos`.
 fn deploy_with_photos(stead: &Stead, name: &str, is_read_only: bool) {
@@ -24,10 +29,7 @@ fn deploy_with_photos(stead: &Stead, name: &str, is_read_only: bool) {
 fn restore_spares_an_archive_and_stops_at_hazards() {
     let offsite = OffsiteStorage::new();
     let stead = Stead::start("restore-hazards", &["busybox"]);
-    stead.apply(
-        "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: photos}, \
-         spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}",
-    );
+    stead.apply(PHOTOS);
     deploy_with_photos(&stead, "gallery", true);
     deploy_with_photos(&stead, "upload", false);
     stead.run("volume snapshot deploy/gallery --name before");
@@ -76,6 +78,23 @@ fn other_version_is_refused(stead: &Stead) {
     assert_contains(&refusal, "deployment/gallery was updated to busybox:latest after the backup");
     assert_eq!(stead.run("get deploy -o name"), "deployment.apps/upload\n");
     assert_contains(&output_of(stead, "restore gallery --accept OtherVersion --dry-run"), "keep their data");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn restore_returns_an_archive_that_is_lost() {
+    let offsite = OffsiteStorage::new();
+    let stead = Stead::start("restore-lost-archive", &["busybox"]);
+    stead.apply(PHOTOS);
+    deploy_with_photos(&stead, "gallery", true);
+    let volume = stead.dir().join("volumes").join(stead.field("pvc/photos", ".spec.volumeName"));
+    fs::write(volume.join("data/photo"), "precious").expect("a file");
+    stead.run(&offsite.backup_command("create", "--init"));
+
+    fs::remove_dir_all(volume).expect("removed");
+    stead.run("restore gallery --yes");
+    expect_log(&stead, "deploy/gallery", "1-1-1");
+    assert_eq!(stead.shell("gallery", "cat /photos/photo"), "precious");
 }
 
 #[test]
