@@ -12,7 +12,7 @@ use std::sync::{Condvar, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use common::in_mount_namespace;
-use rustix::fs::{XattrFlags, lgetxattr, setxattr};
+use rustix::fs::{XattrFlags, lgetxattr, setxattr, syncfs};
 use volumes::{Backing, FsType, NoWriters, SnapshotSource, VolumeError, VolumeSpec, Volumes, Writers};
 
 const MIB: u64 = 1 << 20;
@@ -72,6 +72,11 @@ fn snapshot(name: &str, source: &VolumeSpec) -> VolumeSpec {
     let backing = if source.is_device() { Backing::Image } else { Backing::Directory };
     let snapshot = Some(SnapshotSource { volume: source.name.clone(), taken_at: 0 });
     VolumeSpec { name: name.into(), backing, fs_type: None, snapshot, ..source.clone() }
+}
+
+/// Syncs only the file system of `dir`. A host-wide sync keeps the deleted files of other tests allocated.
+fn sync(dir: &Path) {
+    syncfs(File::open(dir).unwrap()).unwrap();
 }
 
 fn used_bytes(path: &Path) -> u64 {
@@ -163,10 +168,10 @@ fn copy_preserves_metadata_links_and_holes() {
         let original = volume("pvc-1", 200);
         let data = volumes.provision(&original).unwrap();
         let files = create_sample_files(&data);
-        nix::unistd::sync();
+        sync(dir);
         let before = used_bytes(dir);
         volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
-        nix::unistd::sync();
+        sync(dir);
         let added_bytes = used_bytes(dir) - before;
         let (_scratch, copy) = extracted(dir, "snapshot-1");
         assert_eq!(dir.join("snapshot-1/data").exists(), supports_reflink);
@@ -316,7 +321,8 @@ fn copy_on_full_disk_fails_and_is_cleaned_up() {
         fs::write(data.join("rows"), vec![1; 150 << 20]).unwrap();
         let ballast = dir.with_file_name("ballast");
         fs::write(&ballast, vec![1; 60 << 20]).unwrap();
-        nix::unistd::sync();
+        sync(&data);
+        sync(dir);
         let before = used_bytes(dir);
         let error = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap_err();
         assert!(matches!(error, VolumeError::NoSpaceForCopy { .. }), "{error}");
@@ -327,7 +333,7 @@ fn copy_on_full_disk_fails_and_is_cleaned_up() {
         );
         if !supports_reflink {
             // ext4 frees blocks when its journal commits. On XFS the space must be free when `copy` returns.
-            nix::unistd::sync();
+            sync(dir);
         }
         let leaked_bytes = used_bytes(dir).abs_diff(before);
         assert!(leaked_bytes < 2 * MIB, "{leaked_bytes} bytes stay (shares blocks: {supports_reflink})");

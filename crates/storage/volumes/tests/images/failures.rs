@@ -139,10 +139,12 @@ impl<'o> FailingDisk<'o> {
     fn fail(&self) {
         let filler_dir = self.host_dir.join("rest");
         fs::create_dir(&filler_dir).unwrap();
-        nix::unistd::sync();
+        let sync = |dir: &Path| rustix::fs::syncfs(File::open(dir).unwrap()).unwrap();
+        sync(&self.host_dir.join("disk"));
+        sync(&self.host_dir);
         // Writeback releases some reserved space, so fill repeatedly.
         while fill(&filler_dir.join(fs::read_dir(&filler_dir).unwrap().count().to_string())) > 0 {
-            nix::unistd::sync();
+            sync(&self.host_dir);
         }
     }
 
