@@ -1,7 +1,4 @@
-/**
- * Builds the UI reproducibly into dist/. With `--tests`, compiles the unit tests into target/tests instead, because
- * Node.js 18 cannot run TypeScript.
- */
+/** Builds the UI reproducibly into dist/. */
 
 import { mkdir, readFile, readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -66,14 +63,4 @@ async function licences(inputs) {
   return [own, ...(await Promise.all(texts))].join(`\n${"-".repeat(72)}\n\n`);
 }
 
-async function tests() {
-  const out = at("target", "tests");
-  await rm(out, { recursive: true, force: true });
-  const files = (await readdir(at("test", "unit"))).filter((name) => name.endsWith(".test.ts"));
-  await build({
-    entryPoints: files.map((name) => at("test", "unit", name)), outdir: out, outExtension: { ".js": ".mjs" }, bundle: true,
-    format: "esm", platform: "node", target: "node18", logLevel: "warning", absWorkingDir: here,
-  });
-}
-
-await (process.argv.includes("--tests") ? tests() : page());
+await page();

@@ -1,8 +1,9 @@
+import { defineConfig } from "eslint/config";
 import tseslint from "typescript-eslint";
 
 const html = "names, labels and logs are text, whatever they contain: use textContent or children";
 
-export default tseslint.config(
+export default defineConfig(
   { ignores: ["dist", "target", "node_modules"] },
   ...tseslint.configs.recommended,
   {
@@ -13,7 +14,7 @@ export default tseslint.config(
         allowForKnownSafeCalls: [{ from: "package", package: "node:test", name: "test" }],
       }],
     },
-    languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: new URL(".", import.meta.url).pathname } },
+    languageOptions: { parserOptions: { projectService: true, tsconfigRootDir: import.meta.dirname } },
   },
   {
     rules: {

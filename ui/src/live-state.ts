@@ -47,8 +47,10 @@ export abstract class LiveState {
   private causes = new Map<string, Cause[]>();
   private watches: (() => void)[] = [];
   private readonly timer = window.setInterval(() => this.store.changed(), REFRESH_INTERVAL);
+  readonly session: Session;
 
-  constructor(readonly session: Session, namespace?: string) {
+  constructor(session: Session, namespace?: string) {
+    this.session = session;
     this.program = session.command ?? "stead";
     void fetchPermissions(namespace).then((permissions) => {
       this.permissions = permissions;

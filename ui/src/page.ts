@@ -26,10 +26,12 @@ export class Page extends LiveState {
     onList: (resource, items) => this.system.replace(resource, items),
     onObject: (resource, object, deleted) => this.system.apply(resource, object, deleted),
   });
+  readonly namespace: string;
 
   /** `announce` reports a change to screen readers. */
-  constructor(session: Session, readonly namespace: string, announce: (entry: Entry) => void) {
+  constructor(session: Session, namespace: string, announce: (entry: Entry) => void) {
     super(session, namespace);
+    this.namespace = namespace;
     this.store.onChange((change) => {
       const entry = this.timeline.record(change, Date.now());
       if (entry) announce(entry);

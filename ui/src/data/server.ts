@@ -15,8 +15,11 @@ export interface Session {
 
 /** An HTTP error response, with the server's message. */
 export class HttpError extends Error {
-  constructor(readonly code: number, message: string) {
+  readonly code: number;
+
+  constructor(code: number, message: string) {
     super(message);
+    this.code = code;
   }
 }
 

@@ -48,10 +48,13 @@ export class Store {
   private readonly versions = new Map<string, number>();
   private readonly listeners = new Set<() => void>();
   private readonly watchers = new Set<(change: Change) => void>();
+  private readonly schedule: (flush: () => void) => void;
   private scheduled = false;
 
   /** `schedule` runs its callback once, normally in the next animation frame. */
-  constructor(private readonly schedule: (flush: () => void) => void) {}
+  constructor(schedule: (flush: () => void) => void) {
+    this.schedule = schedule;
+  }
 
   all<R extends Resource>(resource: R): Map<string, Tables[R]> {
     if (!this.tables.has(resource)) this.tables.set(resource, new Map());

@@ -63,13 +63,15 @@ export class Usage {
   private readonly disks = new Map<string, number>();
   private isPolling = false;
   private stopped = false;
+  private readonly namespace: string;
+  private readonly nodes: () => string[];
+  private readonly onUpdate: (samples: Map<string, Sample>) => void;
 
   /** `nodes` returns the nodes to poll; `onUpdate` receives the samples of each poll. */
-  constructor(
-    private readonly namespace: string,
-    private readonly nodes: () => string[],
-    private readonly onUpdate: (samples: Map<string, Sample>) => void,
-  ) {
+  constructor(namespace: string, nodes: () => string[], onUpdate: (samples: Map<string, Sample>) => void) {
+    this.namespace = namespace;
+    this.nodes = nodes;
+    this.onUpdate = onUpdate;
     document.addEventListener("visibilitychange", this.onVisibilityChange);
   }
 

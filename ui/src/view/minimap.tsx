@@ -43,8 +43,10 @@ class Painter {
     this.width = Math.floor(entry?.contentRect.width ?? 0);
     this.paint();
   });
+  private readonly canvas: HTMLCanvasElement;
 
-  constructor(private readonly canvas: HTMLCanvasElement) {
+  constructor(canvas: HTMLCanvasElement) {
+    this.canvas = canvas;
     if (canvas.parentElement) this.observer.observe(canvas.parentElement);
     this.scheme.addEventListener("change", this.recolour);
   }
