@@ -60,7 +60,8 @@ fn check(input: &[u8]) -> Option<()> {
 /// Sets the checksum and owner of each header. Otherwise almost every mutation would be rejected at once.
 fn repair_headers(input: &[u8], owner: Uid) -> Vec<u8> {
     let mut layer = input.to_vec();
-    for block in layer.chunks_exact_mut(512).filter(|block| block[257..].starts_with(b"ustar")) {
+    for block in layer.as_chunks_mut::<512>().0.iter_mut().filter(|block| block[257..].starts_with(b"ustar"))
+    {
         let mut header = Header::from_byte_slice(block).clone();
         header.set_uid(owner.as_raw().into());
         header.set_gid(getegid().as_raw().into());

@@ -12,8 +12,8 @@ pub(crate) fn run() -> Result<()> {
     let mut report = Report::new(runner);
     report.step("toolchain", || {
         setup::ensure_components()?;
-        // actionlint uses shellcheck. Install Node.js here, because the web UI's process cannot prompt for sudo.
-        setup::ensure_to_build(&[setup::SHELLCHECK, setup::NODE, setup::NPM])
+        // actionlint uses shellcheck.
+        setup::ensure_to_build(&[setup::SHELLCHECK])
     });
     report.step("format", || runner.run(cargo().args(["fmt", "--all", "--check"])));
     report.step("tidy", || tidy::run(&root()));

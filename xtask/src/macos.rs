@@ -40,8 +40,9 @@ pub(crate) fn check(runner: &Runner) -> Result<()> {
     // The crate cc splits these commands at spaces, so zig must be on the PATH.
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(std::env::split_paths(&path).chain([zig_dir()?]))?;
+    toolchain::ensure_target(TRIPLE)?;
     let mut cargo = cargo();
-    cargo.env("PATH", path).env("RUSTC", toolchain::rustc_for(TRIPLE)?);
+    cargo.env("PATH", path);
     cargo.env(format!("CC_{TRIPLE}"), "zig cc -target aarch64-macos").env(format!("AR_{TRIPLE}"), "zig ar");
     // The default flags are for Apple's compiler.
     cargo.env("CRATE_CC_NO_DEFAULTS", "1").env("CFLAGS", "-O0");

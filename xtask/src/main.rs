@@ -22,8 +22,8 @@ mod lint;
 mod macos;
 mod maven;
 mod memory;
-mod msrv;
 mod mutate;
+mod node_js;
 mod package;
 mod pgo;
 mod python;
@@ -85,8 +85,6 @@ enum Command {
     Arm64(arm64::Args),
     /// Build and test all files of a release
     Release(release::Args),
-    /// Check that the minimum supported Rust version compiles stead
-    Msrv,
     /// Check that the client compiles for macOS, or pack its binary
     Macos(macos::Args),
     /// Check the licences, bans and sources of dependencies with cargo-deny
@@ -143,7 +141,6 @@ fn main() -> ExitCode {
         Command::Package(args) => package::run(&args),
         Command::Arm64(args) => arm64::run(&args),
         Command::Release(args) => release::run(&args),
-        Command::Msrv => shell::Runner::new().and_then(|runner| msrv::check(&runner)),
         Command::Macos(args) => macos::run(&args),
         Command::Deny => shell::Runner::new().and_then(|runner| deny::check(&runner)),
         Command::Python => shell::Runner::new().and_then(|runner| python::check(&runner)),

@@ -10,8 +10,7 @@ use crate::setup::{self, Requirement};
 use crate::shell::{self, Runner};
 use crate::{root, target_dir};
 
-/// Each has wheels for Python 3.11 to 3.14.
-const PACKAGES: [&str; 4] = ["ruff==0.17.8", "mypy==2.5.0", "pytest==9.2.0", "psycopg2-binary==2.9.13"];
+const PACKAGES: [&str; 4] = ["ruff==0.17.9", "mypy==2.5.0", "pytest==9.2.0", "psycopg2-binary==2.9.13"];
 const PYTHON: Requirement = Requirement {
     program: "python3",
     packages: &["python3", "python3-venv"],

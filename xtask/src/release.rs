@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 
 use crate::shell::{self, Runner};
 use crate::shipped::Compiler;
-use crate::{deny, msrv, root, setup, target_dir};
+use crate::{deny, root, setup, target_dir};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -44,8 +44,6 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
     if args.program.is_empty() {
         Compiler::installed()?.check_pinned()?;
-        // The last build, for the other architecture, may use an older compiler too.
-        msrv::check(&runner)?;
         package.arg("--official");
         if let Some(profile) = &args.profile {
             package.arg("--profile").arg(profile);

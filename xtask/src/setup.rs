@@ -98,16 +98,6 @@ pub(crate) const MKFS_XFS: Requirement =
 pub(crate) const MKFS_BTRFS: Requirement =
     Requirement { program: "mkfs.btrfs", packages: &["btrfs-progs"], purpose: "tests copy volumes on btrfs" };
 
-/// For the web UI and the JavaScript client.
-pub(crate) const NODE: Requirement = Requirement {
-    program: "node",
-    packages: &["nodejs"],
-    purpose: "it builds and checks the page, and tests drive stead with the JavaScript client",
-};
-/// For installing Node.js modules.
-pub(crate) const NPM: Requirement =
-    Requirement { program: "npm", packages: &["npm"], purpose: "it fetches modules for Node.js" };
-
 /// For the scripts of examples and images.
 pub(crate) const SHELLCHECK: Requirement = Requirement {
     program: "shellcheck",
@@ -345,8 +335,8 @@ mod tests {
             });
             (installed, outcome.map_err(|error| error.to_string()))
         };
-        assert_eq!(tried(&[&NODE, &NPM]), (vec!["node npm".to_owned()], Ok(())));
+        assert_eq!(tried(&[&CRUN, &XZ]), (vec!["crun xz".to_owned()], Ok(())));
         let named = Err("cannot install fio: no such package".to_owned());
-        assert_eq!(tried(&[&NODE, &FIO, &NPM]), (vec!["node".to_owned(), "npm".to_owned()], named));
+        assert_eq!(tried(&[&CRUN, &FIO, &XZ]), (vec!["crun".to_owned(), "xz".to_owned()], named));
     }
 }

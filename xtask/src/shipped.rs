@@ -28,8 +28,7 @@ const PINNED_RUST_VERSION: &str = include_str!("../../packaging/rust-version").t
 
 /// A Rust compiler and its target.
 pub(crate) struct Compiler {
-    rustc: PathBuf,
-    /// The version, such as `1.95.0`.
+    /// The version, such as `1.100.1`.
     version: String,
     pub(crate) target: Architecture,
 }
@@ -37,19 +36,20 @@ pub(crate) struct Compiler {
 impl Compiler {
     /// Returns the active compiler, for the host's architecture.
     pub(crate) fn installed() -> Result<Self> {
-        Self::new(toolchain::active_rustc(), Architecture::NATIVE)
+        Self::new(Architecture::NATIVE)
     }
 
     /// Installs and returns a compiler for the other architecture.
     pub(crate) fn cross() -> Result<Self> {
         Architecture::FOREIGN.ensure_c_toolchain()?;
-        Self::new(toolchain::cross_rustc()?, Architecture::FOREIGN)
+        toolchain::ensure_target(&Architecture::FOREIGN.triple())?;
+        Self::new(Architecture::FOREIGN)
     }
 
-    fn new(rustc: PathBuf, target: Architecture) -> Result<Self> {
-        let output = shell::output(Command::new(&rustc).arg("--version"))?;
+    fn new(target: Architecture) -> Result<Self> {
+        let output = shell::output(Command::new(toolchain::active_rustc()).arg("--version"))?;
         let version = output.split(' ').nth(1).context("rustc did not print its version")?;
-        Ok(Self { rustc, version: version.to_owned(), target })
+        Ok(Self { version: version.to_owned(), target })
     }
 
     /// Returns the path at which `cargo xtask pgo` stores this compiler's profile.
@@ -102,7 +102,6 @@ impl Compiler {
         command.arg("--config").arg(format!("target.{triple}.rustflags={flags:?}"));
         if self.target != Architecture::NATIVE {
             command.arg("--config").arg(format!("target.{triple}.linker={:?}", self.target.cross_compiler));
-            command.env("RUSTC", &self.rustc);
         }
         command
     }
@@ -170,14 +169,10 @@ mod tests {
 
     #[test]
     fn published_release_requires_the_pinned_compiler_and_a_profile() {
-        let compiler = |version: &str| Compiler {
-            version: version.to_owned(),
-            rustc: PathBuf::new(),
-            target: Architecture::NATIVE,
-        };
+        let compiler = |version: &str| Compiler { version: version.to_owned(), target: Architecture::NATIVE };
         let profile = Some(Path::new("stead.profdata.gz"));
         assert!(compiler(PINNED_RUST_VERSION).check_publishable(profile).is_ok());
         assert!(compiler(PINNED_RUST_VERSION).check_publishable(None).is_err());
-        assert!(compiler("1.91.0").check_publishable(profile).is_err());
+        assert!(compiler("1.100.0").check_publishable(profile).is_err());
     }
 }

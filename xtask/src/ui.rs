@@ -6,13 +6,13 @@ mod picture;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use crate::images::sources;
-use crate::setup::{self, NODE, NPM, Requirement};
-use crate::{root, shell};
+use crate::setup::{self, Requirement};
+use crate::{node_js, root, shell};
 
 /// The browser for UI tests, with the fallback fonts.
 const CHROMIUM: Requirement = Requirement {
@@ -40,20 +40,19 @@ pub(crate) struct Args {
 /// Checks the sources and the build output, or regenerates one of the outputs.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let ui = root().join("ui");
-    setup::ensure(&[NODE, NPM])?;
     install_modules()?;
     if args.build {
-        return shell::run(npm(&ui).args(["run", "build"]));
+        return shell::run(npm(&ui)?.args(["run", "build"]));
     }
     if args.picture {
         setup::ensure(browser_package().as_slice())?;
         return picture::generate(args.program.as_deref());
     }
     for script in ["lint", "check", "test"] {
-        shell::run(npm(&ui).args(["run", script])).with_context(|| format!("npm run {script}, in ui/"))?;
+        shell::run(npm(&ui)?.args(["run", script])).with_context(|| format!("npm run {script}, in ui/"))?;
     }
     let rebuilt = ui.join("target/dist");
-    shell::run(npm(&ui).args(["run", "build", "--", "--out"]).arg(&rebuilt))?;
+    shell::run(npm(&ui)?.args(["run", "build", "--", "--out"]).arg(&rebuilt))?;
     compare(&files(&ui.join("dist"))?, &files(&rebuilt)?)
 }
 
@@ -68,10 +67,10 @@ pub(crate) fn has_browser() -> bool {
         || shell::on_path(CHROMIUM.program).is_some_and(|path| !path.starts_with("/snap"))
 }
 
-fn npm(ui: &Path) -> Command {
-    let mut command = Command::new("npm");
-    command.current_dir(ui).stdin(Stdio::null());
-    command
+fn npm(ui: &Path) -> Result<Command> {
+    let mut command = node_js::npm()?;
+    command.current_dir(ui);
+    Ok(command)
 }
 
 /// Installs the modules that the lock file names, unless they are there.
@@ -83,7 +82,7 @@ pub(crate) fn install_modules() -> Result<()> {
     }
     println!("npm ci, in ui/ (the UI's build and test tools)");
     // No module needs to run anything to be installed.
-    shell::run(npm(ui).args(["ci", "--ignore-scripts", "--no-fund", "--no-audit"]))?;
+    shell::run(npm(ui)?.args(["ci", "--ignore-scripts", "--no-fund", "--no-audit"]))?;
     fs::write(ui.join(INSTALLED), lock).context("cannot write into ui/node_modules")
 }
 

@@ -1,5 +1,5 @@
 name: Prepare the runner
-description: Frees disk space, and installs Rust and micromamba. xtask installs everything else.
+description: Frees disk space, and installs Rust, Node.js, Python, Java and micromamba. xtask installs everything else.
 runs:
   using: composite
   steps:
@@ -18,6 +18,16 @@ runs:
       rustup toolchain install "$version" --profile minimal --component clippy,rustfmt --target aarch64-unknown-linux-gnu
       rustup default "$version"
       echo "CARGO_TARGET_DIR=$PWD/target/ci run" >> "$GITHUB_ENV"
+  - uses: actions/setup-node@v6
+    with:
+      node-version-file: ui/package.json
+  - uses: actions/setup-python@v6
+    with:
+      python-version-file: .python-version
+  - uses: actions/setup-java@v5
+    with:
+      distribution: temurin
+      java-version: '25'
   - uses: mamba-org/setup-micromamba@v2
     with:
       micromamba-binary-path: ${{ runner.temp }}/micromamba/micromamba

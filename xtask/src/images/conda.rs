@@ -15,7 +15,6 @@ use super::recipe::sorted;
 use super::root::{EPOCH, ROOTS, run};
 use super::script::with_prelude;
 use crate::conda_forge::DISABLE;
-use crate::setup::{self, NODE, NPM};
 
 /// The installation prefix, relative to the image's root.
 const PREFIX: &str = "opt/conda";
@@ -109,10 +108,9 @@ impl Conda {
         if self.npm.is_empty() {
             return Ok(());
         }
-        setup::ensure(&[NODE, NPM])?;
         eprintln!("installing {} from npm", self.npm.join(", "));
         // A global installation would ignore --omit.
-        let mut npm = Command::new("npm");
+        let mut npm = crate::node_js::npm()?;
         npm.args(["install", "--ignore-scripts", "--omit=optional", "--no-audit", "--no-fund", "--no-save"]);
         run(npm
             .args([NPM_CUTOFF, "--prefer-offline", "--loglevel=error", "--prefix"])

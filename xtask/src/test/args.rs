@@ -23,7 +23,7 @@ pub(crate) struct Args {
     /// Add the large cases, most end-to-end tests, the manual, the packages and the demo
     #[arg(long, group = "tier")]
     full: bool,
-    /// Like --full, plus the slowest tests, upgrades, fuzzing, soak, arm64, macOS, minimum Rust and advisories
+    /// Like --full, plus the slowest tests, upgrades, fuzzing, soak, arm64, macOS and advisories
     #[arg(long, group = "tier")]
     nightly: bool,
     /// Omit the default tier, because it has run already

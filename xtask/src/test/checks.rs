@@ -7,7 +7,7 @@ use super::session::Session;
 use super::tiers::Tier;
 use crate::host::{self, Access};
 use crate::sweep::TEST_ROOT;
-use crate::{cargo, demo, deny, docs, kernel, macos, msrv, xtask};
+use crate::{cargo, demo, deny, docs, kernel, macos, xtask};
 
 /// A step of a test run.
 pub(super) struct Check {
@@ -44,7 +44,6 @@ pub(super) fn all(session: &Session) -> Vec<Check> {
         check(Tier::Full, "packages", 120, unprivileged, |it| try_packages(it, "here")),
         check(Tier::Full, "systemd", 360, no_guest, |it| try_packages(it, "reboot")),
         check(Tier::Nightly, "advisories", 30, deny::skip_reason(), |it| deny::check_advisories(&it.runner)),
-        check(Tier::Nightly, "minimum Rust", 400, msrv::skip_reason(), |it| msrv::check(&it.runner)),
         check(Tier::Nightly, "macOS client", 300, macos::skip_reason(), |it| macos::check(&it.runner)),
         check(Tier::Nightly, "demo in a VM", 400, no_images, |it| run_demo(it, true)),
         check(Tier::Nightly, "fuzzing", 1500, None, |it| {

@@ -44,16 +44,8 @@ const DEFAULT_PACKAGES: [Requirement; 10] = [
     setup::CRUN,
     Requirement { packages: &["python3"], purpose: "tests write to mapped files with it", ..clients::PYTHON },
 ];
-const FULL_PACKAGES: [Requirement; 8] = [
-    SSH,
-    setup::XZ,
-    setup::SYSCTL,
-    setup::WIREFILTER,
-    setup::NODE,
-    setup::NPM,
-    setup::SHELLCHECK,
-    package::RPMBUILD,
-];
+const FULL_PACKAGES: [Requirement; 6] =
+    [SSH, setup::XZ, setup::SYSCTL, setup::WIREFILTER, setup::SHELLCHECK, package::RPMBUILD];
 const DEFAULT_IMAGES: [&str; 3] = ["busybox", "myapp", "postgres"];
 const FULL_IMAGES: [&str; 8] =
     ["curl", "etcd", "kafka", "mirrored-coreos-etcd", "prometheus", "redis", "timescaledb-ha", "traefik"];

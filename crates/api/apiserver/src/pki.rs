@@ -352,7 +352,7 @@ pub(crate) fn client_verifier(ca_bundle: &str) -> Result<Arc<dyn ClientCertVerif
     for ca in CertificateDer::pem_slice_iter(ca_bundle.as_bytes()) {
         roots.add(ca.map_err(tls_error)?).map_err(tls_error)?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls::ring_provider());
     WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
         .allow_unauthenticated()
         .build()
@@ -368,7 +368,7 @@ pub(crate) fn tls_config(
     let chain =
         CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().map_err(tls_error)?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(tls_error)?;
-    rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    rustls::ServerConfig::builder_with_provider(Arc::new(tls::ring_provider()))
         .with_safe_default_protocol_versions()
         .map_err(tls_error)?
         .with_client_cert_verifier(Arc::new(DeferredCertVerifier(verifier)))

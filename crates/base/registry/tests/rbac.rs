@@ -159,7 +159,7 @@ proptest! {
         namespace in one_of(&["", "n1", "n2"]), name in one_of(&["", "a", "b"]),
         path in prop::option::of(one_of(&["/api", "/api/v1", "/version"])), deleted in any::<prop::sample::Index>(),
     ) {
-        let groups: Vec<String> = Some("g1".to_owned()).filter(|_| in_group).into_iter().collect();
+        let groups: Vec<String> = in_group.then(|| "g1".to_owned()).into_iter().collect();
         let request = Attributes {
             verb: &verb, group: &group, resource: &resource, subresource: &subresource, namespace: &namespace,
             name: &name, path: path.as_deref(), fields: &[],

@@ -131,7 +131,7 @@ async fn panicking_key_is_retried_and_others_continue() {
     let (report, panics) = (reporting_planner(names), AtomicU32::new(20));
     let planner = planner(move |key| {
         if key.name == "bad"
-            && panics.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok()
+            && panics.try_update(Ordering::SeqCst, Ordering::SeqCst, |n| n.checked_sub(1)).is_ok()
         {
             panic!("on purpose");
         }

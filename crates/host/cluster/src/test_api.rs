@@ -20,7 +20,7 @@ pub(crate) struct TestApi {
 impl TestApi {
     pub(crate) async fn start() -> Self {
         // Fails if another test has already installed the provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = tls::ring_provider().install_default();
         let dir = tempfile::tempdir().expect("a folder");
         let pki = Arc::new(Pki::load_or_create(dir.path(), &[]).expect("certificates"));
         let api = ApiServer::new(apiserver::Config {

@@ -65,7 +65,6 @@ pub const SESSION_LIMIT: usize = server::CONNECTION_LIMIT - 56;
 /// shim's process title: its sandbox directory and pod name.
 ///
 /// Call this first in `main`, while the process is single-threaded.
-#[must_use]
 pub fn main(args: &[OsString]) -> ExitCode {
     let Some(last) = args.last() else {
         eprintln!("the shim is started by stead");

@@ -70,9 +70,9 @@ fn run_job(job: &str, root: &Path, input: &[u8]) -> Result<(Vec<u8>, Outcome), S
 fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
     let mut state = seed | 1;
     let mut bytes = vec![0; length.next_multiple_of(8)];
-    for word in bytes.chunks_exact_mut(8) {
+    for word in bytes.as_chunks_mut().0 {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        word.copy_from_slice(&(state ^ state >> 32).to_le_bytes());
+        *word = (state ^ state >> 32).to_le_bytes();
     }
     bytes.truncate(length);
     bytes

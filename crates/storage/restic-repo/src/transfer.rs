@@ -47,7 +47,7 @@ pub(crate) struct Share<'a> {
 impl Share<'_> {
     pub(crate) fn add_done(&self, bytes: u64) {
         let subtract = |remaining: u64| Some(remaining.saturating_sub(bytes));
-        let (Ok(before) | Err(before)) = self.remaining.fetch_update(Relaxed, Relaxed, subtract);
+        let (Ok(before) | Err(before)) = self.remaining.try_update(Relaxed, Relaxed, subtract);
         self.progress.add_done(bytes.min(before));
     }
 

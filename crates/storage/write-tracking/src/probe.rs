@@ -141,7 +141,7 @@ impl Probe {
 
     /// Starts to count the operations on a file.
     pub(crate) fn add(&mut self, inode: u64, history: u64) -> Result<(), Untracked> {
-        self.files.insert(inode, [history, 0, 0], 0).map_err(bpf)
+        self.files.insert(&inode, &[history, 0, 0], 0).map_err(bpf)
     }
 
     pub(crate) fn remove(&mut self, inode: u64) {

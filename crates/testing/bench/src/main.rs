@@ -160,7 +160,7 @@ fn in_target_dir(name: &str) -> PathBuf {
 
 fn main() -> ExitCode {
     // Fails only if a provider is already installed, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = tls::ring_provider().install_default();
     let args = Args::parse();
     let outcome = tokio::runtime::Builder::new_current_thread()
         .enable_all()

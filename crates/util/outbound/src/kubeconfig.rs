@@ -119,7 +119,10 @@ mod tests {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         let [own, other] = [&key, &KeyPair::generate().unwrap()].map(|key| params.self_signed(key).unwrap());
-        let server = rustls::ServerConfig::builder().with_no_client_auth();
+        let server = rustls::ServerConfig::builder_with_provider(tls::ring_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports them")
+            .with_no_client_auth();
         let server =
             server.with_single_cert(vec![own.der().clone()], key.serialize_der().try_into().unwrap());
         let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(server.unwrap()));

@@ -14,7 +14,6 @@ use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{Signature, VerifyingKey};
 use ring::digest::{self, SHA256, SHA384, SHA512, SHA512_OUTPUT_LEN};
 use rustls::SignatureScheme;
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
 
@@ -29,7 +28,7 @@ static P521: [(SignatureScheme, EcdsaP521); 3] = [
 ];
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let base = default_provider().signature_verification_algorithms;
+    let base = ring_provider().signature_verification_algorithms;
     let (mut all, mut mapping) = (base.all.to_vec(), base.mapping.to_vec());
     for (scheme, algorithm) in &P521 {
         let algorithm: &dyn SignatureVerificationAlgorithm = algorithm;
@@ -43,9 +42,18 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }
 });
 
-/// Returns the provider.
+/// Returns rustls's ring provider, which servers use.
+#[expect(
+    deprecated,
+    reason = "it lacks post-quantum key exchange, but the alternative is a second crypto library"
+)]
+pub fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// Returns the provider for clients.
 pub fn provider() -> CryptoProvider {
-    CryptoProvider { signature_verification_algorithms: *ALGORITHMS, ..default_provider() }
+    CryptoProvider { signature_verification_algorithms: *ALGORITHMS, ..ring_provider() }
 }
 
 #[derive(Debug)]

@@ -238,7 +238,7 @@ mod tests {
         let [ca, old] = V1_CHAIN.map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM"));
         let mut roots = rustls::RootCertStore::empty();
         roots.add(ca).expect("an authority");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls::ring_provider());
         let ours = rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let now = Timestamp::now();
         let client = Client::from_chain(&[old], &*ours.build().expect("a verifier"), now);

@@ -146,7 +146,7 @@ fn can_authenticate(pki: &Pki, ca_pem: &str, admin_pem: &str, now: Timestamp) ->
     let server = fs::read_to_string(pki.dir.join("server.crt")).expect("a certificate");
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(all_der(ca_pem));
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(tls::ring_provider());
     let client = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
     let name = ServerName::try_from("localhost").expect("a name");
     let time = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().unsigned_abs()));

@@ -382,7 +382,6 @@ async fn serve_http(mut connection: tokio::io::DuplexStream) {
 /// A pod's WebSocket server that echoes each message, prefixed with the request path.
 async fn serve_websocket_echo(connection: tokio::io::DuplexStream) {
     let mut path = String::new();
-    #[expect(clippy::result_large_err, reason = "the library's type of an answer")]
     let on_handshake =
         |request: &Request<()>, mut response: Response<()>| -> Result<_, Response<Option<String>>> {
             path = request.uri().to_string();

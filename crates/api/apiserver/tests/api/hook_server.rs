@@ -54,7 +54,7 @@ impl HookServer {
         let certificate = params.self_signed(&key).expect("a certificate");
         let ca_bundle = BASE64_STANDARD.encode(certificate.pem());
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls::ring_provider());
         let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .expect("versions");

@@ -116,7 +116,7 @@ impl Server {
         let ca = std::fs::read(self.dir.path().join("ca.crt")).expect("a file of the CA's");
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(&ca).expect("PEM")).expect("a CA");
-        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(tls::ring_provider()))
             .with_protocol_versions(versions)
             .expect("versions")
             .with_root_certificates(roots);

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 
 /// The required alignment of offsets, lengths and buffers. No disk in use has larger blocks.
 const ALIGNMENT: usize = super::journal::BLOCK_SIZE;
@@ -27,7 +27,7 @@ impl DirectIoFile {
         // The journal needs its own lock: after a failure, the database is briefly closed and unlocked.
         locked.try_lock().map_err(|_| io::Error::other("another process has locked its journal"))?;
         let direct = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(path).ok();
-        Ok(Self { cached: FileBackend::new(file).map_err(io::Error::other)?, direct, locked })
+        Ok(Self { cached: FileBackend::new(file), direct, locked })
     }
 }
 
@@ -39,23 +39,23 @@ impl Drop for DirectIoFile {
 }
 
 impl StorageBackend for DirectIoFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.cached.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.cached.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.cached.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.cached.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let Some(direct) = &self.direct else { return self.cached.write(offset, data) };
         let mut buffer = vec![0; data.len() + ALIGNMENT];
         let start = buffer.as_ptr().align_offset(ALIGNMENT);
@@ -64,7 +64,7 @@ impl StorageBackend for DirectIoFile {
         match direct.write_all_at(aligned, offset) {
             // Some file systems reject direct I/O only on write.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.cached.write(offset, data),
-            written => written,
+            written => Ok(written?),
         }
     }
 }

@@ -133,7 +133,7 @@ pub(super) fn file_opener(path: &Path) -> Result<Opener, OpenError> {
         return Err(OpenError::Missing { path: path.into(), journal });
     }
     let file = open_file(path).map_err(io)?;
-    let open = move |builder: &Builder| builder.create_with_backend(FileBackend::new(file.try_clone()?)?);
+    let open = move |builder: &Builder| builder.create_with_backend(FileBackend::new(file.try_clone()?));
     let open_journal = move || {
         let file = open_file(&journal)?;
         Ok(Box::new(DirectIoFile::new(file, &journal)?) as Box<dyn StorageBackend>)

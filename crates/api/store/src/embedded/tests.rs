@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use proptest::prelude::*;
-use redb::ReadableDatabase;
+use redb::{ReadableDatabase, ReadableTable};
 
 use self::fake_disk::FakeDisk;
 use super::*;

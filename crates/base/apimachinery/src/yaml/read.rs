@@ -135,13 +135,13 @@ impl Builder {
         let line = span.start.line();
         let fail = |message: &str| Error::at(line, message);
         match event {
-            Event::DocumentStart(..) => self.anchors.clear(),
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::DocumentStart { .. } => self.anchors.clear(),
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 self.spend(
                     text.len() + if self.expects_key() { 0 } else { footprint::VALUE_OVERHEAD },
                     line,
                 )?;
-                let is_plain = style == ScalarStyle::Plain;
+                let is_plain = matches!(style, ScalarStyle::Plain { .. });
                 if tag.as_deref().map_or(is_plain, |tag| tag::name(tag) == "merge")
                     && text == "<<"
                     && self.expects_key()
@@ -156,14 +156,14 @@ impl Builder {
                 };
                 self.insert_value(value, anchor, line)?;
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open(OpenCollection::List { items: Vec::new(), anchor }, line)?;
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 let map = OpenCollection::Map { fields: Map::new(), merged: Map::new(), key: None, anchor };
                 self.open(map, line)?;
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let (value, anchor) = match self.open.pop() {
                     Some(OpenCollection::List { items, anchor }) => (Value::Array(items), anchor),
                     Some(OpenCollection::Map { fields, merged, anchor, .. }) => {
@@ -178,7 +178,7 @@ impl Builder {
                 )?;
                 self.insert_value(value, anchor, line)?;
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let value = self.anchors.get(&anchor).cloned();
                 let value = value.ok_or_else(|| fail("an alias refers to the value that contains it"))?;
                 self.charge_copy(&value, line)?;

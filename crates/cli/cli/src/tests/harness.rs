@@ -89,7 +89,7 @@ impl Buffer {
 impl Stead {
     pub(super) async fn start() -> Self {
         // This fails if another test has already installed a provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = tls::ring_provider().install_default();
         let dir = tempfile::tempdir().expect("a directory");
         let api = ApiServer::new(Config {
             store: Arc::new(store::Memory::new()),

@@ -70,7 +70,7 @@ impl Events {
 
     async fn url(&self, session: &Session) -> Result<Url, Error> {
         let resource = session.resource("events").await?;
-        let namespace = Some(session.namespace.as_str()).filter(|_| !self.all_namespaces);
+        let namespace = (!self.all_namespaces).then_some(session.namespace.as_str());
         let Some(about) = &self.about else { return Ok(resource.collection(namespace)) };
         let parts = about.split_once('/').filter(|(_, name)| !name.is_empty());
         let (kind, name) = parts.ok_or_else(|| {

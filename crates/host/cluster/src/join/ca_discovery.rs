@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, Error, RootCertStore};
 use sha2::{Digest, Sha256};
@@ -51,7 +51,7 @@ async fn fetch_chain(invitation: &JoinConfig) -> Result<Vec<CertificateDer<'stat
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, route.connect(&address, |_| Ok(()))).await;
     let stream =
         connecting.map_err(|_| connect_error(&"timed out"))?.map_err(|error| connect_error(&error))?;
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(tls::ring_provider());
     let pinned = Arc::new(PinnedCa { hash: invitation.ca_hash.clone(), provider: Arc::clone(&provider) });
     let config = tls::client_builder(provider, pinned)?.with_no_client_auth();
     let name = ServerName::try_from(server.host().0.to_owned())

@@ -147,7 +147,8 @@ impl Zone {
             [] if matches_type(kind, RecordType::SOA) => Lookup::Records(vec![self.authority().data]),
             [] | ["svc" | "pod"] => NO_RECORDS,
             ["dns-version"] if matches_type(kind, RecordType::TXT) => {
-                Lookup::Records(vec![RData::TXT(TXT::new(vec![SCHEMA_VERSION.into()]))])
+                let version = TXT::try_new([SCHEMA_VERSION.as_bytes()].into_iter());
+                Lookup::Records(vec![RData::TXT(version.expect("the version is short"))])
             }
             ["dns-version"] => NO_RECORDS,
             ["pod", _] => NO_RECORDS,

@@ -44,7 +44,7 @@ pub(super) async fn sync(host: &Host) -> Result<(), String> {
     let ids = entries
         .iter()
         .filter_map(|entry| Some((entry["name"].as_str()?.to_owned(), entry["nodeID"].clone())));
-    let ids = Some(Value::Object(ids.collect()).to_string()).filter(|_| !entries.is_empty());
+    let ids = (!entries.is_empty()).then(|| Value::Object(ids.collect()).to_string());
     let mut labels: Map = drivers.values().flat_map(|driver| driver.topology.clone()).collect();
     labels.retain(|key, _| label(&node.metadata, key).is_none());
     if labels.is_empty() && annotation(&node.metadata, NODE_ID_ANNOTATION) == ids.as_deref() {

@@ -164,7 +164,7 @@ pub(super) mod tests {
 
     fn acceptor() -> tokio_rustls::TlsAcceptor {
         let generated = rcgen::generate_simple_self_signed(["nobody.test".to_owned()]).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tls::ring_provider());
         let key = rustls::pki_types::PrivateKeyDer::try_from(generated.signing_key.serialize_der()).unwrap();
         let config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()

@@ -82,7 +82,7 @@ pub fn new_volume(
         Parameters::from_class(class).unwrap_or_default();
     let is_device = spec.volume_mode.as_deref() == Some("Block");
     let is_image = backing == Backing::Image;
-    let fs_type = Some(fs_type).filter(|_| is_image && !is_device);
+    let fs_type = (is_image && !is_device).then_some(fs_type);
     set_image_backing(&mut volume, is_image, fs_type, class.mount_options.clone());
     set_disk(&mut volume, path, enforce_size);
     volume

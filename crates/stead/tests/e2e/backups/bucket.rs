@@ -44,7 +44,10 @@ impl Bucket {
         let parameters = rcgen::CertificateParams::new(vec![ip.to_owned()]).expect("a name");
         let certificate = parameters.self_signed(&key).expect("a certificate");
         let private = rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
-        let config = rustls::ServerConfig::builder().with_no_client_auth();
+        let config = rustls::ServerConfig::builder_with_provider(tls::ring_provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports them")
+            .with_no_client_auth();
         let config =
             config.with_single_cert(vec![certificate.der().clone()], private).expect("a matching key");
         (

@@ -116,7 +116,10 @@ async fn start_webhook() -> (String, SocketAddr) {
     let mut parameters = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).expect("a name");
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = parameters.self_signed(&key).expect("a certificate");
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(tls::ring_provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("ring supports them")
+        .with_no_client_auth();
     let private = rustls::pki_types::PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
     let config = config.with_single_cert(vec![certificate.der().clone()], private).expect("they fit");
     let acceptor = TlsAcceptor::from(Arc::new(config));
@@ -153,7 +156,7 @@ async fn review(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Inf
 #[ignore = "needs root"]
 fn kube_rs_operator_manages_etcd() {
     let stead = Stead::start("operator-kube-rs", &["busybox", "mirrored-coreos-etcd"]);
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = tls::ring_provider().install_default();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     stead.apply(&quorum_crd().to_string());
     let kubeconfig = Kubeconfig::read_from(stead.kubeconfig()).expect("a kubeconfig");

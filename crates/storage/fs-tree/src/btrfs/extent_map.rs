@@ -106,7 +106,8 @@ fn changed_after(spans: &[Span], sequence: u64) -> Vec<Range<u64>> {
 
 fn load(path: &Path, mount: u64) -> Option<(Mark, Vec<Span>)> {
     let bytes = fs::read(path).ok()?;
-    let mut records = bytes.chunks_exact(RECORD_BYTES).map(|record| [0, 8, 16].map(|at| word(record, at)));
+    let mut records =
+        bytes.as_chunks::<RECORD_BYTES>().0.iter().map(|record| [0, 8, 16].map(|at| word(record, at)));
     let [_, history, sequence] = records.next().filter(|header| header[0] == mount)?;
     let spans = records.map(|[end, identity, changed_in]| Span { end, identity, changed_in });
     Some((Mark { history, sequence }, spans.collect()))

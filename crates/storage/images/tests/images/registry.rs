@@ -167,5 +167,5 @@ impl Drop for Registry {
 /// Installs a crypto provider for the clients.
 pub(crate) fn install() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| rustls::crypto::ring::default_provider().install_default().unwrap());
+    ONCE.call_once(|| tls::ring_provider().install_default().unwrap());
 }

@@ -90,7 +90,7 @@ impl Node {
             return Err(damaged());
         };
         let attributes =
-            self.xattrs.chunks_exact(2).map(|pair| Ok((CString::new(&*pair[0])?, pair[1].clone())));
+            self.xattrs.as_chunks().0.iter().map(|[name, value]| Ok((CString::new(&**name)?, value.clone())));
         let modified = (times[0], times[1]);
         let accessed = Some((times[2], times[3]));
         let meta = Meta {

@@ -82,8 +82,8 @@ impl Packed {
 impl StoredTree for Packed {
     fn for_each(&self, visit: Visit<'_>) -> io::Result<()> {
         self.for_each_node(|node| {
-            let ends = node.runs.chunks_exact(2).scan(0, |end, run| {
-                *end += run[0];
+            let ends = node.runs.as_chunks().0.iter().scan(0, |end, [length, _]| {
+                *end += length;
                 Some(*end)
             });
             let file = PackedFile { packed: self, node: &node, ends: ends.collect() };
@@ -135,7 +135,7 @@ impl StoredFile for PackedFile<'_> {
     /// The addresses are not reused while the pool is open.
     fn identity(&self, range: Range<u64>) -> Option<Hash> {
         let runs = self.runs(&range);
-        let is_hole = runs.chunks_exact(2).all(|run| run[1] == HOLE);
+        let is_hole = runs.as_chunks().0.iter().all(|&[_, address]| address == HOLE);
         let (device, inode) = if is_hole { (0, 0) } else { self.packed.pool.id };
         let numbers = [device, inode, range.start, range.end].into_iter().chain(runs);
         Some(hash(&Vec::from_iter(numbers.flat_map(u64::to_le_bytes))))

@@ -22,7 +22,8 @@ pub(super) fn push(runs: &mut Vec<u64>, count: u64, address: u64) {
 
 /// Returns the addresses that a file uses.
 pub(super) fn stored(runs: &[u64]) -> impl Iterator<Item = Range<u64>> {
-    runs.chunks_exact(2).filter(|run| run[1] != HOLE).map(|run| run[1]..run[1] + run[0])
+    let stored = runs.as_chunks().0.iter().filter(|&&[_, address]| address != HOLE);
+    stored.map(|&[length, address]| address..address + length)
 }
 
 /// Returns the stored blocks of a file in pieces of at most `limit`, each with the address of its first block.

@@ -23,7 +23,7 @@ const UPTIME: Duration = Duration::from_secs(1_000_000);
 
 /// Calls libc's definition of a function.
 macro_rules! libc_call {
-    ($name:ident($($argument:ident: $type:ty),*) -> $result:ty) => {{
+    ($name:ident($($argument:ident: $type:ty),* $(,)?) -> $result:ty) => {{
         static ADDRESS: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
         if ADDRESS.load(Ordering::Relaxed).is_null() {
             let name = concat!(stringify!($name), "\0").as_ptr().cast();
@@ -147,9 +147,14 @@ unsafe extern "C" fn pthread_create(
         argument = Box::into_raw(Box::new(Start { host, thread, routine, argument })).cast();
         routine = start;
     }
-    let result = libc_call!(pthread_create(
-        handle: *mut pthread_t, attributes: *const c_void, routine: StartRoutine, argument: *mut c_void
-    ) -> c_int);
+    let result = libc_call!(
+        pthread_create(
+            handle: *mut pthread_t,
+            attributes: *const c_void,
+            routine: StartRoutine,
+            argument: *mut c_void,
+        ) -> c_int
+    );
     if let Some((_, thread)) = added {
         assert_eq!(result, 0, "cannot create a thread");
         // SAFETY: libc has written the handle.
@@ -211,7 +216,12 @@ unsafe extern "C" fn clock_nanosleep(
 ) -> c_int {
     let Some((host, thread)) = CURRENT.get().filter(|_| flags == 0) else {
         return libc_call!(
-            clock_nanosleep(clock: clockid_t, flags: c_int, time: *const timespec, rest: *mut timespec) -> c_int
+            clock_nanosleep(
+                clock: clockid_t,
+                flags: c_int,
+                time: *const timespec,
+                rest: *mut timespec,
+            ) -> c_int
         );
     };
     // SAFETY: `time` is valid for a read.
@@ -248,7 +258,9 @@ unsafe extern "C" fn flock(fd: c_int, operation: c_int) -> c_int {
 /// A tokio runtime with I/O parks in this function. A run has no sockets, so only a write to an eventfd wakes it.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn epoll_wait(fd: c_int, events: *mut c_void, count: c_int, timeout: c_int) -> c_int {
-    let poll = |timeout| libc_call!(epoll_wait(fd: c_int, events: *mut c_void, count: c_int, timeout: c_int) -> c_int);
+    let poll = |timeout| {
+        libc_call!(epoll_wait(fd: c_int, events: *mut c_void, count: c_int, timeout: c_int) -> c_int)
+    };
     let Some((host, thread)) = CURRENT.get().filter(|_| timeout != 0) else { return poll(timeout) };
     let deadline = timeout.try_into().ok().map(|millis| host.elapsed() + Duration::from_millis(millis));
     loop {

@@ -72,12 +72,12 @@ impl LogFile {
         DirBuilder::new().recursive(true).mode(0o700).create(self.directory())?;
         self.prune();
         let mut file = File::options().read(true).append(true).create(true).mode(0o600).open(&self.path)?;
-        let (metadata, mut last) = (file.metadata()?, [b'\n']);
+        let (metadata, mut last) = (file.metadata()?, *b"\n");
         if let Some(offset) = metadata.len().checked_sub(1) {
             file.read_exact_at(&mut last, offset)?;
         }
         // A crash may have left part of a line.
-        if last != [b'\n'] {
+        if last != *b"\n" {
             file.write_all(b"\n")?;
         }
         Ok((file, metadata.ino()))

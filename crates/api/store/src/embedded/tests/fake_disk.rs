@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
-use redb::{Builder, StorageBackend};
+use redb::{BackendError, Builder, StorageBackend};
 use tokio::sync::watch;
 
 use crate::embedded::disk::Opener;
@@ -296,23 +296,23 @@ impl Reserve for FakeDisk {
 }
 
 impl StorageBackend for FakeFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.state().files[self.1].cached.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let offset = usize::try_from(offset).unwrap();
         let state = self.0.state();
         let range = state.files[self.1].cached.get(offset..offset + out.len());
-        out.copy_from_slice(range.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(range.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.change(Change::Length(usize::try_from(length).unwrap()))
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.change(Change::Length(usize::try_from(length).unwrap()))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let inner = &self.0.0;
         let mut state = self.0.state();
         while state.syncs_blocked[self.1] {
@@ -326,10 +326,10 @@ impl StorageBackend for FakeFile {
         let fail_syncs = state.fail_syncs;
         drop(state);
         inner.syncs.send_modify(|syncs| *syncs += 1);
-        if fail_syncs { Err(io::Error::other("input/output error")) } else { Ok(()) }
+        if fail_syncs { Err(io::Error::other("input/output error").into()) } else { Ok(()) }
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.change(Change::Write(usize::try_from(offset).unwrap(), data.to_vec()))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.change(Change::Write(usize::try_from(offset).unwrap(), data.to_vec()))?)
     }
 }

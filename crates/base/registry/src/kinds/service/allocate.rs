@@ -165,5 +165,5 @@ fn needs_node_ports(service: &Value) -> bool {
 }
 
 fn hash(namespace: &str, name: &str) -> u32 {
-    fnv1a_32(namespace.bytes().chain([b'/']).chain(name.bytes()))
+    fnv1a_32(namespace.bytes().chain(*b"/").chain(name.bytes()))
 }

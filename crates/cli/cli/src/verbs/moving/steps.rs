@@ -126,7 +126,7 @@ impl Migration<'_> {
                 &annotation_patch(Some(&self.move_state(Phase::Moved))),
             )
             .await?;
-        self.start(Precondition::OwnedBy(&self.run_id), Some(started).filter(|_| is_running)).await
+        self.start(Precondition::OwnedBy(&self.run_id), is_running.then_some(started)).await
     }
 
     /// Copies the data while the source runs, awaits `stop`, and copies the rest. Returns the start of the downtime.
