@@ -32,7 +32,7 @@ use crate::connections::handshakes::{Handshake, HandshakeLimit};
 use crate::connections::incoming::Incoming;
 use crate::connections::write_timeout::WriteTimeoutStream;
 use crate::endpoints::origin::{self, WATCH_WRITE_TIMEOUT};
-use crate::endpoints::respond::ApiResponse;
+use crate::endpoints::respond::{self, ApiResponse};
 use crate::openapi::http_date;
 use crate::pki::{Certificates, Pki};
 use crate::service::ApiService;
@@ -212,6 +212,11 @@ impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
     type Future = BoxFuture<'static, Result<ApiResponse, Infallible>>;
 
     fn call(&self, request: Request<body::Incoming>) -> Self::Future {
+        if !self.is_h2
+            && let Some(response) = refuse_large_head(&request)
+        {
+            return Box::pin(std::future::ready(Ok(response)));
+        }
         let handler: Self::Future = tower::Service::call(&mut self.inner.clone(), request);
         let (drain, is_h2, clock) = (Arc::clone(&self.drain), self.is_h2, self.clock.clone());
         Box::pin(async move {
@@ -231,6 +236,17 @@ impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
             Ok(response)
         })
     }
+}
+
+/// Returns 431 if the target and headers exceed the limit. hyper only limits its buffer, which one read can overshoot.
+fn refuse_large_head<B>(request: &Request<B>) -> Option<ApiResponse> {
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+    (target + headers.sum::<usize>() > MAX_HEADER_BYTES).then(|| {
+        let mut response = respond::typed(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "text/plain", "");
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response
+    })
 }
 
 /// Serves the connection until it closes or one of its responses stalls, in which case the client is disconnected.

@@ -94,7 +94,7 @@ impl Handler {
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(HEADER_TIMEOUT)
-            .max_buf_size(MAX_HEADER_BYTES)
+            .max_header_size(MAX_HEADER_BYTES)
             .serve_connection(TokioIo::new(tls), service);
         tokio::pin!(connection);
         if let Ok(outcome) = timeout(MAX_CONNECTION_AGE, connection.as_mut()).await {
