@@ -7,6 +7,7 @@ use instant_acme::{
     OrderStatus, RetryPolicy,
 };
 use jiff::Timestamp;
+use rcgen::{CertificateParams, CertificateSigningRequest, DistinguishedName, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 
 use crate::order::{Failure, FailureKind, Order};
@@ -42,8 +43,16 @@ pub(crate) async fn issue(order: &Order, account_key: &[u8]) -> Result<(String, 
         check_challenges(&mut placed).await?;
         return Err(format!("the CA reports the status {:?}", status?).into());
     }
-    let key = placed.finalize().await?;
-    Ok((placed.poll_certificate(&POLLING).await?, key))
+    let (request, key) = signing_request(order).map_err(|error| format!("cannot generate a key: {error}"))?;
+    placed.finalize_csr(request.der()).await?;
+    Ok((placed.poll_certificate(&POLLING).await?, key.serialize_pem()))
+}
+
+fn signing_request(order: &Order) -> Result<(CertificateSigningRequest, KeyPair), rcgen::Error> {
+    let mut params = CertificateParams::new(Vec::from_iter(order.names.iter().cloned()))?;
+    params.distinguished_name = DistinguishedName::new();
+    let key = tls::generate_key()?;
+    Ok((params.serialize_request(&key)?, key))
 }
 
 /// Names the replaced certificate if the CA accepts that, which exempts a renewal from rate limits.

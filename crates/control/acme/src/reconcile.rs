@@ -11,7 +11,6 @@ use plan_core::identity::object_ref;
 use plan_core::namespaces::is_namespace_terminating;
 use plan_core::objects::{annotation, guarded_patch, guarded_status_patch, is_terminating, namespace, uid};
 use plan_core::{Action, EventType, Key, Object, Plan, Planner, World};
-use rcgen::KeyPair;
 use registry::ingress::{NAMESPACE, STATUS_ANNOTATION};
 use serde_json::{Map, Value, json};
 
@@ -78,7 +77,7 @@ impl Planner for IngressController {
 
 fn configure(plan: &mut Plan, class: &Class<'_>, sites: &Sites<'_>) {
     let Some(key) = class.account_key() else {
-        if let Ok(key) = KeyPair::generate() {
+        if let Ok(key) = tls::generate_key() {
             write_secret(plan, class, "account", &[(ACCOUNT_KEY, key.serialize_pem())]);
         }
         return;

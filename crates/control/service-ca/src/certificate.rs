@@ -67,7 +67,7 @@ impl<'s> Certificate<'s> {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = tls::generate_key()?;
         let certificate = params.signed_by(&key, &Issuer::from_ca_cert_pem(self.pem, &self.key)?)?;
         Ok(secret_data(&certificate.pem(), &key, self.pem))
     }
@@ -75,7 +75,7 @@ impl<'s> Certificate<'s> {
 
 /// Returns the data of a CA's Secret. The previous key and subject are kept, so that clients' copies stay valid.
 pub(crate) fn create_ca(previous: Option<Certificate<'_>>, now: Timestamp) -> Result<Value, rcgen::Error> {
-    let key = previous.map_or_else(KeyPair::generate, |previous| Ok(previous.key))?;
+    let key = previous.map_or_else(tls::generate_key, |previous| Ok(previous.key))?;
     // The subject depends only on the key: it is unique in a bundle, and survives a move to another namespace.
     let id = key.public_key_raw().last_chunk().copied().map_or(0, u64::from_be_bytes);
     let mut params = params("stead", &format!("stead service CA {id:016x}"), Vec::new(), now + CA_LIFETIME)?;

@@ -1,4 +1,4 @@
-//! The crypto provider and the certificate verifier for outbound TLS connections.
+//! The crypto providers, new keys, and the certificate verifier for outbound TLS connections.
 //!
 //! [`provider`] is rustls's ring provider plus verification of ECDSA P-521 signatures, which Go accepts and ring lacks.
 //! It does not sign with P-521 keys. [`client_builder`] lets a [`TrustPolicy`] decide which certificates are trusted.
@@ -12,8 +12,10 @@ use std::sync::LazyLock;
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{Signature, VerifyingKey};
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::digest::{self, SHA256, SHA384, SHA512, SHA512_OUTPUT_LEN};
 use rustls::SignatureScheme;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{AlgorithmIdentifier, InvalidSignature, SignatureVerificationAlgorithm, alg_id};
 
@@ -42,18 +44,29 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     WebPkiSupportedAlgorithms { all: all.leak(), mapping: mapping.leak() }
 });
 
-/// Returns rustls's ring provider, which servers use.
+/// Returns rustls's ring provider, which servers use. It lacks the key exchange P-384, which is several times slower,
+/// and for which rustls would ask each client to repeat its hello.
 #[expect(
     deprecated,
     reason = "it lacks post-quantum key exchange, but the alternative is a second crypto library"
 )]
 pub fn ring_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    CryptoProvider { kx_groups: vec![X25519, SECP256R1], ..rustls::crypto::ring::default_provider() }
 }
 
 /// Returns the provider for clients.
 pub fn provider() -> CryptoProvider {
-    CryptoProvider { signature_verification_algorithms: *ALGORITHMS, ..ring_provider() }
+    let kx_groups = vec![X25519, SECP256R1, SECP384R1];
+    CryptoProvider { signature_verification_algorithms: *ALGORITHMS, kx_groups, ..ring_provider() }
+}
+
+/// Generates an ECDSA P-256 key. ACME accounts need that curve, and rcgen's default is slower.
+///
+/// # Errors
+///
+/// Fails if the system provides no random numbers.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 #[derive(Debug)]

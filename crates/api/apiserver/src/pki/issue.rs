@@ -21,7 +21,7 @@ pub(super) const MIN_ISSUE_TIME: i64 = 1_796_083_200;
 
 /// Creates a CA certificate. Reusing the previous key keeps existing certificates and copies of the CA valid.
 pub(super) fn create_ca(now: Timestamp, name: &str, key: Option<KeyPair>) -> Result<CertKeyPair, PkiError> {
-    let key = key.map_or_else(KeyPair::generate, Ok)?;
+    let key = key.map_or_else(tls::generate_key, Ok)?;
     let certificate = ca_params(now, name)?.self_signed(&key)?;
     Ok(CertKeyPair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
 }
@@ -89,7 +89,7 @@ pub(super) fn sign(
 ) -> Result<CertKeyPair, PkiError> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
-    let key = KeyPair::generate()?;
+    let key = tls::generate_key()?;
     let certificate = params.signed_by(&key, issuer)?;
     Ok(CertKeyPair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
 }

@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn converted_key_is_the_same_key() {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = tls::generate_key().unwrap();
         let converted = super::from_pkcs8(&key.serialize_pem()).unwrap();
         let der = PrivateKeyDer::from_pem_slice(converted.as_bytes()).unwrap();
         assert!(matches!(der, PrivateKeyDer::Sec1(_)));

@@ -116,7 +116,7 @@ impl Server {
         let ca = std::fs::read(self.dir.path().join("ca.crt")).expect("a file of the CA's");
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(&ca).expect("PEM")).expect("a CA");
-        let config = ClientConfig::builder_with_provider(Arc::new(tls::ring_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(tls::provider()))
             .with_protocol_versions(versions)
             .expect("versions")
             .with_root_certificates(roots);
@@ -301,6 +301,11 @@ async fn tls_1_2_and_1_3_are_supported() {
     ] {
         let mut stream = server.connect("http/1.1", &[version]).await;
         assert_eq!(stream.get_ref().1.protocol_version(), Some(name));
+        assert_eq!(
+            stream.get_ref().1.handshake_kind(),
+            Some(rustls::HandshakeKind::Full),
+            "one hello suffices"
+        );
         // Listing nodes needs admin permissions, which shows that the client certificate works in both versions.
         let request = b"GET /api/v1/nodes HTTP/1.1\r\nhost: stead\r\nconnection: close\r\n\r\n";
         stream.write_all(request).await.expect("sent");

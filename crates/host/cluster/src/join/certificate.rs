@@ -8,7 +8,7 @@ use futures::{StreamExt, pin_mut};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Client;
 use kube::api::{Api, PostParams, WatchEvent, WatchParams};
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType};
 use serde_json::{Value, json};
 
 /// The timeout for a CSR to be signed.
@@ -39,7 +39,7 @@ pub(crate) async fn obtain_serving(client: &Client, node: &str, address: IpAddr)
 }
 
 async fn submit(client: &Client, node: &str, names: Vec<String>, mut spec: Value) -> Result<Certificate> {
-    let key = KeyPair::generate().context("cannot generate a key")?;
+    let key = tls::generate_key().context("cannot generate a key")?;
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "system:nodes");

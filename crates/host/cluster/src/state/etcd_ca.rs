@@ -95,7 +95,7 @@ impl EtcdCa {
         if exists(&files.ca)? || exists(&files.certificate)? {
             return Self::load(instance);
         }
-        let key = KeyPair::generate()?;
+        let key = tls::generate_key()?;
         let mut params = params("stead's etcd")?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
@@ -128,7 +128,7 @@ impl EtcdCa {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let key = KeyPair::generate()?;
+        let key = tls::generate_key()?;
         let certificate = params.signed_by(&key, &issuer)?.pem();
         Ok(MemberCertificate { ca: self.certificate.clone(), certificate, key: key.serialize_pem() })
     }

@@ -28,7 +28,7 @@ pub(crate) struct TokenServer {
 impl TokenServer {
     pub(crate) async fn start() -> Self {
         install();
-        let key = KeyPair::generate().unwrap();
+        let key = tls::generate_key().unwrap();
         let self_signed = rcgen::CertificateParams::default().self_signed(&key).unwrap();
         let mut certificate = tempfile::NamedTempFile::new().unwrap();
         certificate.write_all(self_signed.pem().as_bytes()).unwrap();
