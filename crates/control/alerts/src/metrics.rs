@@ -14,7 +14,6 @@ type Gauges<const N: usize> = Family<[(&'static str, String); N], Gauge>;
 /// Encodes the metrics as OpenMetrics text, without the `# EOF` marker.
 pub fn encode_metrics(world: &World) -> String {
     let (alerts, failing) = (Gauges::<4>::default(), Gauges::<2>::default());
-    // The encoder does not escape label values.
     for alert in world.alerts.iter().filter(|alert| AlertName::parse(&alert.spec.alert_name).is_some()) {
         let state = match alert.status.state {
             AlertState::Pending => "pending",

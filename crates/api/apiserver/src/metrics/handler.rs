@@ -34,7 +34,7 @@ async fn aggregator_metrics(api: &ApiServer) -> Registry {
     let servers = api.aggregator().aggregated_servers().await;
     let unavailable = Family::<[(&str, String); 1], Gauge>::default();
     for server in servers.iter().flat_map(|servers| servers.all()) {
-        let name = server.name.escape_default().to_string();
+        let name = server.name.clone();
         unavailable.get_or_create(&[("name", name)]).set(server.unavailable_reason.is_some().into());
     }
     let mut registry = Registry::default();

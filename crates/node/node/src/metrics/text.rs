@@ -1,6 +1,6 @@
 //! Writes OpenMetrics text for values that are read at scrape time.
 //!
-//! `prometheus-client` would hash and format a container's labels again for each series, and does not escape them.
+//! `prometheus-client` would hash and format a container's labels again for each series.
 
 use std::fmt::Write as _;
 
