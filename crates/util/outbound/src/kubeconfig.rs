@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::Uri;
+use http::{HeaderName, HeaderValue, Uri};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_timeout::TimeoutConnector;
 use hyper_util::client::legacy;
@@ -55,6 +55,7 @@ impl Route {
 /// When the certificates or credentials cannot be used.
 pub fn kube_client(mut config: Config, route: Route) -> kube::Result<Client> {
     (config.proxy_url, config.default_retry) = (None, false);
+    impersonate(&mut config).map_err(kube::Error::HttpError)?;
     let authorization = config.auth_layer()?;
     // kube would run a credential plugin again to look for a certificate, and the user would sign in twice.
     config.auth_info.exec.take_if(|_| authorization.is_some());
@@ -71,6 +72,16 @@ pub fn kube_client(mut config: Config, route: Route) -> kube::Result<Client> {
         .map_err(BoxError::from)
         .service(legacy::Client::builder(TokioExecutor::new()).build::<_, Body>(connector));
     Ok(Client::new(service, config.default_namespace))
+}
+
+/// Adds the headers of the impersonated user and groups. kube would refuse names that are not ASCII.
+fn impersonate(config: &mut Config) -> http::Result<()> {
+    let user = config.auth_info.impersonate.take().map(|user| ("impersonate-user", user));
+    let groups = config.auth_info.impersonate_groups.take().into_iter().flatten();
+    for (header, name) in user.into_iter().chain(groups.map(|group| ("impersonate-group", group))) {
+        config.headers.push((HeaderName::from_static(header), HeaderValue::from_bytes(name.as_bytes())?));
+    }
+    Ok(())
 }
 
 /// Like kube's connector, but `certificate-authority` may be the server's own certificate, as for kubectl.

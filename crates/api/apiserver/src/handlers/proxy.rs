@@ -92,7 +92,7 @@ fn redirect_with_slash(request: &Request) -> ApiResponse {
     let query = request.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    let location = HeaderValue::from_str(&format!("{}/{query}", request.path));
+    let location = HeaderValue::from_bytes(format!("{}/{query}", request.path).as_bytes());
     response.headers_mut().extend(location.map(|location| (LOCATION, location)));
     response
 }

@@ -67,7 +67,7 @@ pub(crate) async fn forward(
     set_header("x-forwarded-host", original_host);
     set_header("x-forwarded-proto", Some(HeaderValue::from_static("https")));
     let uri = format!("{}/{}", backend.prefix, backend.path.trim_start_matches('/'));
-    set_header("x-forwarded-uri", HeaderValue::from_str(&uri).ok());
+    set_header("x-forwarded-uri", HeaderValue::from_bytes(uri.as_bytes()).ok());
     set_header("host", HeaderValue::from_str(&backend.host).ok());
 
     let (mut sender, driver) =

@@ -35,9 +35,11 @@ impl Requester {
     /// Sends a request as the user, so that RBAC, escalation checks and admission apply.
     async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
         let mut request = Request::builder().method(method).uri(path);
-        request = request.header("content-type", "application/json").header("impersonate-user", self.name());
+        request = request.header("content-type", "application/json");
+        // A header that is given as text must be ASCII.
+        request = request.header("impersonate-user", self.name().as_bytes());
         for group in self.user.groups.iter().flatten() {
-            request = request.header("impersonate-group", group);
+            request = request.header("impersonate-group", group.as_bytes());
         }
         self.client
             .request(request.body(body.to_string().into_bytes()).map_err(kube::Error::HttpError)?)

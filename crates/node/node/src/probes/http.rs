@@ -101,7 +101,7 @@ impl ProbeUrl {
             }
         }
         for header in headers {
-            request = request.header(&header.name, &header.value);
+            request = request.header(&header.name, header.value.as_bytes());
         }
         let request = request.body(Empty::<Bytes>::new()).map_err(|e| format!("GET {path}: {e}"))?;
         sender.send_request(request).await.map_err(probe_error)
@@ -166,10 +166,10 @@ mod tests {
             sent_request(json!({"port": 80, "host": "db.example"})).await,
             "GET / HTTP/1.1\nconnection: close\nhost: db.example:80\nuser-agent: kube-probe/1.36\naccept: */*\n\n"
         );
-        let headers = json!([{"name": "Host", "value": "a"}, {"name": "User-Agent", "value": "b"}]);
+        let headers = json!([{"name": "Host", "value": "a"}, {"name": "User-Agent", "value": "é"}]);
         assert_eq!(
             sent_request(json!({"port": 80, "httpHeaders": headers})).await,
-            "GET / HTTP/1.1\nconnection: close\naccept: */*\nhost: a\nuser-agent: b\n\n"
+            "GET / HTTP/1.1\nconnection: close\naccept: */*\nhost: a\nuser-agent: é\n\n"
         );
     }
 

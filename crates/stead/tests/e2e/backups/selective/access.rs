@@ -22,10 +22,10 @@ fn a_namespace_user_restores_only_with_their_own_permissions() {
     let (offsite, stead) = (OffsiteStorage::new(), Stead::start("restore-access", &["busybox"]));
     let create_namespace = || {
         stead.run("create namespace shop");
-        stead.run("create rolebinding ann -n shop --clusterrole=admin --user=ann");
+        stead.run("create rolebinding ann -n shop --clusterrole=admin --user=zoë");
     };
     create_namespace();
-    stead.run("create rolebinding revoked -n shop --clusterrole=cluster-admin --user=ann");
+    stead.run("create rolebinding revoked -n shop --clusterrole=cluster-admin --user=zoë");
     stead.apply(
         "{apiVersion: v1, kind: Service, metadata: {name: public, namespace: shop}, \
          spec: {type: NodePort, selector: {app: db}, ports: [{port: 80}]}}",
@@ -37,7 +37,7 @@ fn a_namespace_user_restores_only_with_their_own_permissions() {
     stead.run("delete rolebinding/revoked service/public -n shop");
     stead.run("user rm eve -n shop");
     in_pod(&stead, "db-0 -n shop", "echo new > /data/row");
-    let restore = |flags: &str| format!("--as=ann -n shop backup restore --yes {flags}");
+    let restore = |flags: &str| format!("--as=zoë -n shop backup restore --yes {flags}");
     stead.run(&restore("--only sts/db"));
     assert_eq!(in_pod(&stead, "db-0 -n shop", "cat /data/row"), "old");
     revoked_access_returns_only_on_request(&stead);
@@ -60,17 +60,17 @@ fn a_namespace_user_restores_only_with_their_own_permissions() {
         )
         .into_owned()
     };
-    assert!(apply("ann", "Restore", "fromNamespace: default").contains("only in the namespace kube-system"));
+    assert!(apply("zoë", "Restore", "fromNamespace: default").contains("only in the namespace kube-system"));
     assert_eq!(
         apply(
-            "ann",
+            "zoë",
             "Restore",
             "toNamespace: default, requester: {username: admin, groups: ['system:masters']}"
         ),
         ""
     );
     stead.wait("condition=Failed", "restore/own -n shop");
-    assert_eq!(stead.field("restore/own -n shop", ".spec.requester.username"), "ann");
+    assert_eq!(stead.field("restore/own -n shop", ".spec.requester.username"), "zoë");
     stead.run("create role schedules -n shop --verb=get,create,patch --resource=backupschedules");
     stead.run("create rolebinding bob -n shop --role=schedules --user=bob");
     assert!(
@@ -78,7 +78,7 @@ fn a_namespace_user_restores_only_with_their_own_permissions() {
             .contains("pods/exec")
     );
 
-    stead.run("--as=ann -n shop backup schedule --cron '@every 5s' --rehearse sts/db --rehearse-command 'cat /data/row'");
+    stead.run("--as=zoë -n shop backup schedule --cron '@every 5s' --rehearse sts/db --rehearse-command 'cat /data/row'");
     until("a scheduled rehearsal has run", || {
         stead.field("restores -n shop", ".items[*].status.output").contains("old")
     });
