@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use futures::future::BoxFuture;
 use http::header::{CONNECTION, DATE, HeaderValue};
 use http::{Request, StatusCode};
 use hyper::body;
+use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use jiff::SignedDuration;
 use outbound::KeepAlive;
 use rustls_pki_types::CertificateDer;
@@ -32,7 +33,7 @@ use crate::connections::handshakes::{Handshake, HandshakeLimit};
 use crate::connections::incoming::Incoming;
 use crate::connections::write_timeout::WriteTimeoutStream;
 use crate::endpoints::origin::{self, WATCH_WRITE_TIMEOUT};
-use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::respond::ApiResponse;
 use crate::openapi::http_date;
 use crate::pki::{Certificates, Pki};
 use crate::service::ApiService;
@@ -161,22 +162,16 @@ impl Connection {
         let drain = Arc::clone(&self.registration.drain);
         drain.handshake_done();
         let service = DrainingService { inner: service, drain, is_h2, clock: self.api.clock().clone() };
-        let builder = if is_h2 { builder().http2_only() } else { builder().http1_only() };
-        let connection = builder
-            .serve_connection_with_upgrades(
-                TokioIo::new(WriteTimeoutStream::new(tls, WATCH_WRITE_TIMEOUT, Arc::clone(&origin))),
-                service,
-            )
-            .into_owned();
-        tokio::pin!(connection);
+        let io = TokioIo::new(WriteTimeoutStream::new(tls, WATCH_WRITE_TIMEOUT, Arc::clone(&origin)));
+        let drain = &self.registration.drain;
         let serving = async {
-            tokio::select! {
-                biased;
-                outcome = connection.as_mut() => return outcome.map_err(|error| error.to_string()),
-                () = self.registration.drain.can_shut_down() => {}
+            if is_h2 {
+                let connection = http2_builder().serve_connection(io, service);
+                serve_until_drained(connection, drain, http2::Connection::graceful_shutdown).await
+            } else {
+                let connection = http1_builder().serve_connection(io, service).with_upgrades();
+                serve_until_drained(connection, drain, http1::UpgradeableConnection::graceful_shutdown).await
             }
-            connection.as_mut().graceful_shutdown();
-            connection.await.map_err(|error| error.to_string())
         };
         tokio::select! {
             biased;
@@ -212,11 +207,6 @@ impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
     type Future = BoxFuture<'static, Result<ApiResponse, Infallible>>;
 
     fn call(&self, request: Request<body::Incoming>) -> Self::Future {
-        if !self.is_h2
-            && let Some(response) = refuse_large_head(&request)
-        {
-            return Box::pin(std::future::ready(Ok(response)));
-        }
         let handler: Self::Future = tower::Service::call(&mut self.inner.clone(), request);
         let (drain, is_h2, clock) = (Arc::clone(&self.drain), self.is_h2, self.clock.clone());
         Box::pin(async move {
@@ -238,15 +228,20 @@ impl hyper::service::Service<Request<body::Incoming>> for DrainingService {
     }
 }
 
-/// Returns 431 if the target and headers exceed the limit. hyper only limits its buffer, which one read can overshoot.
-fn refuse_large_head<B>(request: &Request<B>) -> Option<ApiResponse> {
-    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
-    let headers = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
-    (target + headers.sum::<usize>() > MAX_HEADER_BYTES).then(|| {
-        let mut response = respond::typed(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "text/plain", "");
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        response
-    })
+/// Serves the connection until it closes, and calls `shut_down` once the server drains.
+async fn serve_until_drained<C: Future>(
+    connection: C,
+    drain: &Drain,
+    shut_down: fn(Pin<&mut C>),
+) -> C::Output {
+    tokio::pin!(connection);
+    tokio::select! {
+        biased;
+        outcome = connection.as_mut() => return outcome,
+        () = drain.can_shut_down() => {}
+    }
+    shut_down(connection.as_mut());
+    connection.await
 }
 
 /// Serves the connection until it closes or one of its responses stalls, in which case the client is disconnected.
@@ -263,15 +258,19 @@ async fn serve_until_stuck<E: Display>(
     }
 }
 
-fn builder() -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+fn http1_builder() -> http1::Builder {
+    let mut builder = http1::Builder::new();
     builder
-        .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
+        .max_header_size(MAX_HEADER_BYTES)
         .max_buf_size(MAX_HEADER_BYTES);
     builder
-        .http2()
+}
+
+fn http2_builder() -> http2::Builder<TokioExecutor> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
         .max_header_list_size(MAX_HEADER_BYTES as u32)

@@ -67,7 +67,7 @@ async fn stalled_watcher_is_disconnected_without_blocking_others() {
     let (mut stuck, server) = tokio::io::duplex(16 << 10);
     let (connection, service) = api.connection(UserInfo::internal("stuck"));
     let io = TokioIo::new(WriteTimeoutStream::new(server, WATCH_WRITE_TIMEOUT, Arc::clone(&connection)));
-    let served = builder().http1_only().serve_connection(io, TowerToHyperService::new(service)).into_owned();
+    let served = http1_builder().serve_connection(io, TowerToHyperService::new(service));
     let served = tokio::spawn(served);
     let request = format!("GET {CONFIG_MAPS}?watch=true HTTP/1.1\r\nhost: stead\r\n\r\n");
     stuck.write_all(request.as_bytes()).await.expect("sent");
@@ -105,7 +105,7 @@ async fn connect(
     let (client, server) = tokio::io::duplex(16 << 10);
     let (connection, service) = api.connection(UserInfo::internal(user));
     let io = TokioIo::new(WriteTimeoutStream::new(server, WATCH_WRITE_TIMEOUT, Arc::clone(&connection)));
-    let served = builder().http2_only().serve_connection(io, TowerToHyperService::new(service)).into_owned();
+    let served = http2_builder().serve_connection(io, TowerToHyperService::new(service));
     let origin = Arc::clone(&connection);
     let served = tokio::spawn(async move { serve_until_stuck(served, &origin).await });
     let (sender, driver) = http2::Builder::new(TokioExecutor::new())
@@ -277,10 +277,10 @@ async fn a_browser_watches_over_a_websocket() {
     let api = api().await;
     let (client, server) = tokio::io::duplex(64 << 10);
     let (connection, service) = api.connection(UserInfo::internal("browser"));
-    let builder = builder().http1_only();
+    let builder = http1_builder();
     let served =
-        builder.serve_connection_with_upgrades(TokioIo::new(server), TowerToHyperService::new(service));
-    tokio::spawn(served.into_owned());
+        builder.serve_connection(TokioIo::new(server), TowerToHyperService::new(service)).with_upgrades();
+    tokio::spawn(served);
     let url = format!("ws://stead{CONFIG_MAPS}?watch=true&timeoutSeconds=3600");
     let (mut socket, response) = tokio_tungstenite::client_async(url, client).await.expect("a handshake");
     assert_eq!(response.status(), 101);
@@ -303,10 +303,7 @@ async fn query_with_invalid_uri_characters_is_rejected() {
     let api = api().await;
     let (mut client, server) = tokio::io::duplex(16 << 10);
     let (_, service) = api.connection(UserInfo::internal("test"));
-    let served = builder()
-        .http1_only()
-        .serve_connection(TokioIo::new(server), TowerToHyperService::new(service))
-        .into_owned();
+    let served = http1_builder().serve_connection(TokioIo::new(server), TowerToHyperService::new(service));
     tokio::spawn(served);
     client.write_all(b"GET /api/v1/pods?fieldSelector=a>b HTTP/1.1\r\nhost: a\r\n\r\n").await.expect("sent");
     let mut response = String::new();
