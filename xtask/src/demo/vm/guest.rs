@@ -15,6 +15,8 @@ use crate::{host, kernel, shell, target_dir};
 const DISK_BYTES: u64 = 128 << 30;
 /// The CA certificates, with which the guest verifies registries.
 const CERTIFICATES: &str = "/etc/ssl/certs/ca-certificates.crt";
+/// The loader needs it for libraries outside the default directories.
+const LOADER_CACHE: &str = "/etc/ld.so.cache";
 
 /// The distribution's parts of the guest.
 pub(crate) struct Guest {
@@ -45,7 +47,10 @@ impl Guest {
         copy(program, &files.join("bin/stead"))?;
         // ldd fails for a static program.
         let libraries = shell::output(Command::new("ldd").arg(program)).unwrap_or_default();
-        for path in library_paths(&libraries).chain([CERTIFICATES]).filter(|path| Path::new(path).exists()) {
+        for path in library_paths(&libraries)
+            .chain([CERTIFICATES, LOADER_CACHE])
+            .filter(|path| Path::new(path).exists())
+        {
             copy(Path::new(path), &files.join(&path[1..]))?;
         }
         // The guest imports them, because unpacking layers needs CAP_SYS_ADMIN.

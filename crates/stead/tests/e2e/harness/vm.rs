@@ -230,7 +230,10 @@ fn copy_program(program: &Path, destination: &Path, rootfs: &Path) {
 fn copy_libraries(program: &Path, rootfs: &Path) {
     let output = Command::new("ldd").arg(program).output().expect("ldd runs");
     let output = String::from_utf8(output.stdout).expect("paths");
-    for library in output.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+    // The loader needs its cache for libraries outside the default directories.
+    for library in
+        output.split_whitespace().filter_map(|word| word.strip_prefix('/')).chain(["etc/ld.so.cache"])
+    {
         if !rootfs.join(library).exists() {
             let path = Path::new("/").join(library);
             install(&path, &path, rootfs);

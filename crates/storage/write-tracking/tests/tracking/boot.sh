@@ -11,7 +11,7 @@ for program in "$2" sh mount umount losetup addpart dmsetup mkfs.ext4 mkfs.xfs c
     ldd "$program" 2>/dev/null | grep -o '/[^ ]*' | xargs -r cp --parents -t .
 done
 mv "bin/${2##*/}" bin/tests
-cp /etc/mke2fs.conf etc
+cp /etc/ld.so.cache /etc/mke2fs.conf etc
 root=$PWD
 (
     cd "$1"
