@@ -82,7 +82,8 @@ fn check((app, image, section): (&str, &str, &str), flags: &str, plaintext: &str
     until("every object is deleted", || !remaining().contains("shop"));
 }
 
-const PLAINTEXT_MYSQL: &str = "const client = require('mysql2').createConnection(process.env.DATABASE_URL);
+const PLAINTEXT_MYSQL: &str = "const options = {uri: process.env.DATABASE_URL, allowPublicKeyRetrieval: true};
+    const client = require('mysql2').createConnection(options);
     client.query('select 1 as n', (error, rows) => { if (error) throw error; console.log(rows[0].n); client.end(); });";
 
 #[test]
