@@ -19,10 +19,8 @@ pub(crate) fn npm() -> Result<Command> {
 
 fn check_version(output: &str) -> Result<()> {
     let major = output.trim_start_matches('v').split('.').next().and_then(|major| major.parse().ok());
-    ensure!(
-        major >= Some(VERSION),
-        "this needs Node.js {VERSION} or newer: install it, and put it on the PATH"
-    );
+    let found = if output.is_empty() { "none" } else { output.trim() };
+    ensure!(major >= Some(VERSION), "the PATH needs Node.js {VERSION} or newer, but has {found}: install it");
     Ok(())
 }
 
@@ -32,9 +30,10 @@ mod tests {
 
     #[test]
     fn missing_or_older_node_is_refused() {
-        assert_eq!(
-            ["", "v18.19.0\n", "v26.0.0\n"].map(|output| check_version(output).is_ok()),
-            [false, false, true]
-        );
+        for (output, found) in [("", "has none:"), ("v18.19.0\n", "has v18.19.0:")] {
+            let error = check_version(output).unwrap_err().to_string();
+            assert!(error.contains(found), "{error}");
+        }
+        check_version("v26.0.0\n").unwrap();
     }
 }
