@@ -45,7 +45,7 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
 });
 
 /// Returns rustls's ring provider, which servers use. It lacks the key exchange P-384, which is several times slower,
-/// and for which rustls would ask each client to repeat its hello.
+/// and for which rustls would send most clients a HelloRetryRequest.
 #[expect(
     deprecated,
     reason = "it lacks post-quantum key exchange, but the alternative is a second crypto library"

@@ -304,7 +304,7 @@ async fn tls_1_2_and_1_3_are_supported() {
         assert_eq!(
             stream.get_ref().1.handshake_kind(),
             Some(rustls::HandshakeKind::Full),
-            "one hello suffices"
+            "no HelloRetryRequest"
         );
         // Listing nodes needs admin permissions, which shows that the client certificate works in both versions.
         let request = b"GET /api/v1/nodes HTTP/1.1\r\nhost: stead\r\nconnection: close\r\n\r\n";
