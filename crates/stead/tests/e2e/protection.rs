@@ -14,9 +14,32 @@ mod space;
 mod unchanged;
 mod updates;
 
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
 use serde_json::{Value, json};
 
-use crate::harness::{IDLE_SCRIPT, Stead, poll, until};
+use crate::harness::{IDLE_SCRIPT, Stead, poll, root, until};
+
+/// Returns whether a finding is about the disk that has the tests' directories. Its usage depends on the host.
+fn is_about_host_disk(finding: &str) -> bool {
+    let device = |path: &Path| path.metadata().map(|found| found.dev()).ok();
+    let disk = finding.split_once("the disk of ").and_then(|(_, rest)| rest.split_once(" on node/"));
+    disk.is_some_and(|(path, _)| device(path.as_ref()) == device(&root()))
+}
+
+/// Returns the output of `stead status`, in which nothing may be broken but the host's disk.
+#[track_caller]
+pub(crate) fn healthy_status(stead: &Stead, flags: &str) -> String {
+    let output = stead.try_run(&format!("status {flags}"));
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    let section = text.lines().skip_while(|line| *line != "Broken:").skip(1);
+    let broken = section.take_while(|line| line.starts_with("  ")).filter(|line| !line.starts_with("   "));
+    let broken = Vec::from_iter(broken);
+    assert!(broken.iter().all(|finding| is_about_host_disk(finding)), "{text}");
+    assert_eq!(output.status.success(), broken.is_empty(), "{text}");
+    text
+}
 
 /// Returns what `stead status` reports as broken or unprotected, apart from the test's host.
 pub(crate) fn findings(stead: &Stead, flags: &str) -> Vec<String> {
@@ -27,6 +50,7 @@ pub(crate) fn findings(stead: &Stead, flags: &str) -> Vec<String> {
     let text = |finding: &Value, field| finding[field].as_str().unwrap_or_default().to_owned();
     all.iter()
         .filter(|finding| finding["category"] != "advice" && finding["object"] != "this host")
+        .filter(|finding| !is_about_host_disk(&text(finding, "message")))
         .map(|finding| {
             format!("{} {}: {}", text(finding, "category"), text(finding, "object"), text(finding, "message"))
         })

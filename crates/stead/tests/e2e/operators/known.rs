@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::backups::OffsiteStorage;
 use crate::harness::{IDLE_SCRIPT, Stead, until};
-use crate::protection::{assert_contains, expect_findings, manifest, output_of, with_script};
+use crate::protection::{assert_contains, expect_findings, healthy_status, manifest, output_of, with_script};
 
 pub(crate) fn define(stead: &Stead, group: &str, kind: &str) {
     let plural = format!("{}s", kind.to_lowercase());
@@ -115,7 +115,7 @@ fn database_is_counted_and_returns_with_its_roles() {
         &stead.run("protect"),
         "cluster/pg in namespace default gets no rehearsals, standby copies",
     );
-    assert!(stead.run("status -n default").contains(": 1, of which backed up: 1"));
+    assert!(healthy_status(&stead, "-n default").contains(": 1, of which backed up: 1"));
 
     let copy = stead.try_run("backup restore --only cluster/pg --to-namespace copy --no-isolation --dry-run");
     let warnings = String::from_utf8_lossy(&copy.stderr);
@@ -213,7 +213,7 @@ fn rehearsal_of_an_application_with_such_a_database_verifies_only_its_data() {
     until("the rehearsal has cleaned up", || !why().contains("is cleaning up"));
     assert_contains(&why(), reason);
     assert_eq!(stead.field("restores -A", ".items[*].status.volumes[*].claim"), "app");
-    assert_contains(&stead.run("status -n default --all"), reason);
+    assert_contains(&healthy_status(&stead, "-n default --all"), reason);
     let refusal = stead.expect_failure("backup restore --rehearse deploy/app --rehearse-command true");
     assert_contains(&refusal, &format!("a rehearsal cannot start deployment/app: {reason}"));
     assert_contains(&output_of(&stead, "restore app --dry-run"), "uses cluster/pg, which keeps its data");
@@ -252,7 +252,7 @@ fn annotations_of_a_crd_and_the_labels_of_spilo_link_the_parts() {
     stead.run("rollout status sts/acid --timeout=3m");
     stead.run("label pod/acid-0 spilo-role=replica");
     stead.run(&offsite.backup_command("create", "--init"));
-    assert_contains(&stead.run("status -n default"), ": 2, of which backed up: 2");
+    assert_contains(&healthy_status(&stead, "-n default"), ": 2, of which backed up: 2");
 
     assert_contains(&stead.run("restore postgresql/acid --dry-run"), "pvc/data-acid-0");
     let records = [("Endpoints", "acid", "optime"), ("ConfigMap", "acid-config", "history")];

@@ -6,8 +6,8 @@ use std::os::unix::net::UnixListener;
 use serde_json::{Value, json};
 
 use super::{
-    add_editor, assert_contains, container_of, expect_log, manifest, output_of, require_snapshots,
-    with_script, workload_of,
+    add_editor, assert_contains, container_of, expect_log, healthy_status, manifest, output_of,
+    require_snapshots, with_script, workload_of,
 };
 use crate::harness::{IDLE_SCRIPT, Stead, until};
 
@@ -121,13 +121,13 @@ fn undo_reverts_all_members_to_a_snapshot_from_before_the_hooks() {
     roll_out(&stead, server(manifest("sts/db", "1")));
     roll_out(&stead, client(stateless("app", "1"), "db"));
     stead.apply(&cron_job("1"));
-    let status = stead.run("status --all");
+    let status = healthy_status(&stead, "--all");
     let label = status
         .lines()
         .filter(|line| line.contains("consistency-group="))
         .find_map(|line| line.split_once(" label "));
     stead.run(&format!("label {}", label.unwrap_or_else(|| panic!("no advice in {status}")).1));
-    assert!(!stead.run("status --all").contains("consistency"));
+    assert!(!healthy_status(&stead, "--all").contains("consistency"));
     require_snapshots(&stead, "deploy/app");
 
     stead.run("volume snapshot db --before-update");

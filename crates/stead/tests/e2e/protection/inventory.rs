@@ -3,7 +3,8 @@
 use serde_json::json;
 
 use super::{
-    assert_contains, container_of, expect_log, findings, manifest, output_of, require_snapshots, workload_of,
+    assert_contains, container_of, expect_log, findings, healthy_status, manifest, output_of,
+    require_snapshots, workload_of,
 };
 use crate::backups::OffsiteStorage;
 use crate::guides::Guide;
@@ -34,10 +35,12 @@ fn unprotected_paths_are_named_by_status_risks_backups_and_rehearsals() {
     stead.shell("db-0", "echo 17 >/var/lib/postgresql/data/PG_VERSION");
     until("the node reports the files", || findings(&stead, "").concat().contains(beside));
 
-    for line in
-        [&offsite.backup_command("create", "--init"), "status -n default --all", "risks", "protect --dry-run"]
-    {
-        let output = output_of(&stead, line);
+    for output in [
+        output_of(&stead, &offsite.backup_command("create", "--init")),
+        healthy_status(&stead, "-n default --all"),
+        output_of(&stead, "risks"),
+        output_of(&stead, "protect --dry-run"),
+    ] {
         assert_contains(&output, "/var/lib/postgresql/data");
         assert_contains(&output, "/uploads");
     }

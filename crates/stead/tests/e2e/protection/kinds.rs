@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::{assert_contains, expect_findings, expect_log, manifest, output_of, with_script, workload_of};
+use super::{
+    assert_contains, expect_findings, expect_log, healthy_status, manifest, output_of, with_script,
+    workload_of,
+};
 use crate::backups::OffsiteStorage;
 use crate::harness::{Hosts, Stead, kill_daemon_and_pods, poll, throttle, until};
 use crate::operators::known::define;
@@ -107,7 +110,7 @@ fn protect(stead: &Stead, subject: &Subject) {
     if subject.is_custom() {
         assert_contains(&output, "vault.example.com/safe in namespace default gets backups, snapshots\n");
         assert_contains(&output, "no rehearsals, standby copies or undo of updates");
-        return assert_contains(&stead.run("status -n default --all"), "only its operator can start");
+        return assert_contains(&healthy_status(stead, "-n default --all"), "only its operator can start");
     }
     let copies = format!("{} in namespace default gets backups, snapshots, standby copies", subject.argument);
     assert_contains(&output, &copies);
