@@ -28,9 +28,17 @@ pub struct Root {
     pub(crate) path: PathBuf,
     pub(crate) file: File,
     metadata: fs::Metadata,
+    /// The [`parent_identity`] when it was opened.
+    parent: Option<(u64, u64)>,
     pub(crate) has_reliable_versions: bool,
     pub(crate) tracker: Arc<dyn Tracker>,
     excluded: &'static [u8],
+}
+
+/// Identifies the directory that contains a path. A rollback overwrites a tree, and returns it to a new directory.
+fn parent_identity(path: &Path) -> Option<(u64, u64)> {
+    let parent = path.canonicalize().ok()?.parent()?.metadata().ok()?;
+    Some((parent.dev(), parent.ino()))
 }
 
 impl Root {
@@ -48,7 +56,16 @@ impl Root {
         let metadata = file.metadata().map_err(Error::read(path))?;
         let has_reliable_versions = !kind.is_block_device() && version::has_reliable_versions(&file);
         let tracker = Arc::new(FullScan);
-        Ok(Self { path: path.to_owned(), file, metadata, has_reliable_versions, tracker, excluded: b"" })
+        let parent = parent_identity(path);
+        Ok(Self {
+            path: path.to_owned(),
+            file,
+            metadata,
+            parent,
+            has_reliable_versions,
+            tracker,
+            excluded: b"",
+        })
     }
 
     /// Leaves a name in the root directory out of all scans.
@@ -86,11 +103,12 @@ impl Root {
             }
         }
         // A tree that is being deleted would otherwise pass for a smaller one.
-        match fs::metadata(&self.path) {
-            Ok(now) if (now.dev(), now.ino()) == (self.metadata.dev(), self.metadata.ino()) => {
-                Ok(Listing { root, dirs })
-            }
-            _ => Err(Error::Replaced(self.path.clone())),
+        let is_same =
+            |now: fs::Metadata| (now.dev(), now.ino()) == (self.metadata.dev(), self.metadata.ino());
+        if fs::metadata(&self.path).is_ok_and(is_same) && parent_identity(&self.path) == self.parent {
+            Ok(Listing { root, dirs })
+        } else {
+            Err(Error::Replaced(self.path.clone()))
         }
     }
 
