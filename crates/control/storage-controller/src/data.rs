@@ -53,19 +53,22 @@ pub(crate) async fn list_volumes(cx: &Context, node: &str) -> Result<Vec<String>
 }
 
 /// Creates the volume `spec` on a node from the backup's volume `source`, and returns its data path. The volume exists
-/// only once it is complete and durable, and an existing one is kept.
+/// only once it is complete and durable, and an existing one is kept. The chunks that the node's volume `base` has are
+/// not downloaded.
 pub(crate) async fn restore_volume(
     cx: &Context,
     contents: Arc<Contents>,
     source: &str,
     node: &str,
     spec: &VolumeSpec,
+    base: Option<&str>,
     transfer: Transfer,
 ) -> Result<PathBuf, Error> {
     let from = Path::new(VOLUMES_PATH).join(source).join(data_name(spec.is_device()));
     let spec = serde_json::json!(spec);
+    let base = base.map(|name| Source::Volume(name.to_owned()));
     let cancel = transfer.cancel.child_token();
     let connection = connect(cx, node, &cancel).await?;
     let _cancel_on_drop = cancel.drop_guard();
-    blocking(move || contents.restore_on_node(&connection, &from, spec, &transfer.progress)).await
+    blocking(move || contents.restore_on_node(&connection, &from, spec, base, &transfer.progress)).await
 }

@@ -142,7 +142,7 @@ async fn restore_volume(
         spec.lineage = recovered.lineage();
         spec.time = None;
     }
-    data::restore_volume(cx, Arc::clone(contents), volume, node, &spec, transfer.clone()).await?;
+    data::restore_volume(cx, Arc::clone(contents), volume, node, &spec, None, transfer.clone()).await?;
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use blocks::chunker::Chunker;
-use fs_tree::{FullScan, Root, Stage, StoredTree, Tracker, for_each};
+use fs_tree::{FullScan, Root, Stage, StoredTree, Target, Tracker, for_each};
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -19,6 +19,7 @@ use crate::error::Error;
 use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
+use crate::restore::Extractor;
 use crate::scratch::BlobSet;
 use crate::transfer::Progress;
 
@@ -79,15 +80,9 @@ pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
         Request::Capture { polynomial, sources, .. } => {
             Agent::new(connection, storage, polynomial)?.capture(&sources)
         }
-        Request::Restore { spec, content } => with_progress(connection, |progress| {
-            let fill: Resume<'_> =
-                &|to, headroom, file| restore::receive(connection, to, headroom, file, progress);
-            match content {
-                Some(content) => storage.resume_volume(spec, &content.to_string(), fill),
-                None => storage.create_volume(spec, &|to, headroom| fill(to, headroom, None)),
-            }
-        })
-        .map(Reply::Restored),
+        Request::Restore { spec, content, base } => {
+            restore_volume(connection, storage, spec, content, base.as_ref()).map(Reply::Restored)
+        }
         _ => Err(Error::unexpected_message()),
     });
     let payload = match &reply {
@@ -98,6 +93,38 @@ pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
         // Closing first could reset the stream before the peer has read the reply.
         while connection.receive_request().is_ok() {}
     }
+}
+
+/// Creates the volume `spec` from the files that the peer sends, and returns its data path.
+fn restore_volume(
+    connection: &Connection,
+    storage: &dyn NodeStorage,
+    spec: Value,
+    content: Option<Id>,
+    base: Option<&Source>,
+) -> Result<PathBuf, Error> {
+    let base = base.and_then(|source| open_base(storage, source));
+    if base.is_some() {
+        connection.send(&Reply::HasBase, &[])?;
+    }
+    with_progress(connection, |progress| {
+        // The first message tells the peer whether to offer its chunks.
+        connection.send(&Reply::Progress(progress.take()), &[])?;
+        let fill: Resume<'_> = &|to, headroom, file| {
+            restore::receive(connection, &Extractor::new(to, headroom, file, progress), base.as_ref())
+        };
+        match content {
+            Some(content) => storage.resume_volume(spec, &content.to_string(), fill),
+            None => storage.create_volume(spec, &|to, headroom| fill(to, headroom, None)),
+        }
+    })
+}
+
+/// Opens the data that a restore replaces, unless it is empty or inaccessible.
+fn open_base(storage: &dyn NodeStorage, source: &Source) -> Option<Target> {
+    let (path, _) = storage.locate(source).ok()?;
+    let is_empty = path.read_dir().is_ok_and(|mut entries| entries.next().is_none());
+    if is_empty { None } else { Target::open(&path).ok() }
 }
 
 /// Reports progress while `work` runs, and closes the connection if the peer is gone.

@@ -60,8 +60,13 @@ pub(super) enum Request {
         spec: Value,
         /// Identifies the content and the numbers of its chunks.
         content: Option<Id>,
+        /// The data that the volume will replace. The node may first respond with `HasBase`.
+        #[serde(default)]
+        base: Option<Source>,
     },
     Create(Box<Entry>),
+    /// Has the node take these chunks from the base if it has them there. It responds with `Reused`.
+    Offer(Vec<Write>),
     /// The payload has the chunks.
     Write(Vec<Write>),
     /// The node responds with `Restored`.
@@ -98,6 +103,13 @@ pub(super) enum Reply {
     },
     /// An earlier attempt at the restore has written this many chunks.
     Resumed(u64),
+    /// The base of a restore has data, so the node accepts offers.
+    HasBase,
+    /// The numbers of the chunks that the node has written, for the offer that began with the chunk `first`.
+    Reused {
+        first: u64,
+        numbers: Vec<u64>,
+    },
     /// The result of a step for each source.
     Stepped(Vec<Result<Outcome, String>>),
     /// The data path of the new volume.

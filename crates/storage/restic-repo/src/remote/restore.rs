@@ -1,15 +1,18 @@
 //! Both sides of the restore of a volume on a node.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc;
 
 use bytes::Bytes;
 use fs_tree::{for_each, threads};
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::connection::Connection;
-use super::message::{Reply, Request};
+use super::message::{Reply, Request, Source};
 use crate::error::Error;
 use crate::restore::{Contents, Entry, Extractor, Target, Write};
 use crate::transfer::Progress;
@@ -18,7 +21,8 @@ const MAX_THREADS: usize = 4;
 
 impl Contents {
     /// Creates the volume `spec` on a node from the directory or file `from`, and returns its data path. The volume
-    /// exists only once it is complete and durable, and an existing one is kept.
+    /// exists only once it is complete and durable, and an existing one is kept. Chunks that the node has at the same
+    /// place in `base` are not downloaded.
     ///
     /// # Errors
     ///
@@ -28,18 +32,26 @@ impl Contents {
         connection: &Connection,
         from: &Path,
         spec: Value,
+        base: Option<Source>,
         progress: &Progress,
     ) -> Result<PathBuf, Error> {
         progress.add_total(self.size(from, &connection.closed)?);
         let content = self.content_id(from, &spec).parse().ok();
-        connection.send(&Request::Restore { spec, content }, &[])?;
+        connection.send(&Request::Restore { spec, content, base }, &[])?;
+        let (first, _) = connection.receive_reply()?;
+        let node = RestoringNode {
+            connection,
+            has_base: matches!(first, Reply::HasBase),
+            offers: Mutex::new(Some(HashMap::new())),
+            resumed: AtomicU64::new(0),
+        };
         // Only a node that resumes reports this, so sending starts at once. Writing a chunk twice does no harm.
-        let resumed = AtomicU64::new(0);
-        let skip = |number, size| (number < resumed.load(Relaxed)).then(|| progress.add_done(size)).is_some();
+        let skip =
+            |number, size| (number < node.resumed.load(Relaxed)).then(|| progress.add_done(size)).is_some();
         std::thread::scope(|scope| {
             let sending = scope.spawn(|| {
                 match self
-                    .restore_to(from, connection, &skip, &connection.closed)
+                    .restore_to(from, &node, &skip, &connection.closed)
                     .and_then(|()| connection.send(&Request::Commit, &[]))
                 {
                     // The replies have the reason, or show that the volume exists.
@@ -47,59 +59,88 @@ impl Contents {
                     sent => sent.inspect_err(|_| connection.closed.cancel()),
                 }
             });
-            let restored = await_restored(connection, progress, &resumed);
+            let restored = node.await_restored(first, progress);
             connection.closed.cancel();
+            *node.offers.lock() = None;
             sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(restored)
         })
     }
 }
 
-fn await_restored(
-    connection: &Connection,
-    progress: &Progress,
-    resumed: &AtomicU64,
-) -> Result<PathBuf, Error> {
-    loop {
-        match connection.receive_reply()?.0 {
-            Reply::Progress(reported) => progress.add(&reported),
-            Reply::Resumed(chunks) => resumed.store(chunks, Relaxed),
-            Reply::Restored(path) => return Ok(path),
-            _ => return Err(Error::unexpected_message()),
+/// The node that receives a restore.
+struct RestoringNode<'a> {
+    connection: &'a Connection,
+    has_base: bool,
+    /// The offers that wait for a reply, by their first chunk. `None` after the last reply.
+    offers: Mutex<Option<HashMap<u64, mpsc::Sender<Vec<u64>>>>>,
+    /// The number of chunks that an earlier attempt has written.
+    resumed: AtomicU64,
+}
+
+impl RestoringNode<'_> {
+    /// Handles `reply` and those that follow it.
+    fn await_restored(&self, mut reply: Reply, progress: &Progress) -> Result<PathBuf, Error> {
+        loop {
+            match reply {
+                Reply::HasBase => {}
+                Reply::Progress(reported) => progress.add(&reported),
+                Reply::Resumed(chunks) => self.resumed.store(chunks, Relaxed),
+                Reply::Reused { first, numbers } => {
+                    let offer = self.offers.lock().as_mut().and_then(|offers| offers.remove(&first));
+                    offer.and_then(|offer| offer.send(numbers).ok()).ok_or_else(Error::unexpected_message)?;
+                }
+                Reply::Restored(path) => return Ok(path),
+                _ => return Err(Error::unexpected_message()),
+            }
+            reply = self.connection.receive_reply()?.0;
         }
     }
 }
 
-impl Target for Connection {
+impl Target for RestoringNode<'_> {
     fn create(&self, entry: Entry) -> Result<(), Error> {
-        self.queue(&Request::Create(Box::new(entry)), &[])
+        self.connection.queue(&Request::Create(Box::new(entry)), &[])
+    }
+
+    fn offer(&self, writes: &mut dyn Iterator<Item = Write>) -> Result<Vec<u64>, Error> {
+        let writes = if self.has_base { writes.collect() } else { Vec::new() };
+        let Some(first) = writes.first() else { return Ok(Vec::new()) };
+        let (sender, reply) = mpsc::channel();
+        self.offers.lock().as_mut().ok_or(Error::Cancelled)?.insert(first.number, sender);
+        self.connection.send(&Request::Offer(writes), &[])?;
+        reply.recv().or(Err(Error::Cancelled))
     }
 
     fn write(&self, writes: Vec<Write>, chunks: Bytes) -> Result<(), Error> {
-        self.send(&Request::Write(writes), &chunks)
+        self.connection.send(&Request::Write(writes), &chunks)
     }
 }
 
-/// Writes the files that the peer sends to `to`. Succeeds only if the peer commits.
+/// Writes the files that the peer sends, with the chunks that `base` has. Succeeds only if the peer commits.
 pub(super) fn receive(
     connection: &Connection,
-    to: &Path,
-    headroom: u64,
-    progress_file: Option<&Path>,
-    progress: &Progress,
+    extractor: &Extractor<'_>,
+    base: Option<&fs_tree::Target>,
 ) -> Result<(), Error> {
-    let extractor = Extractor::new(to, headroom, progress_file, progress);
     extractor.resumed.map_or(Ok(()), |chunks| connection.send(&Reply::Resumed(chunks), &[]))?;
     let next_batch = || loop {
         match connection.receive_request()? {
             (Request::Create(entry), _) => extractor.create(*entry)?,
-            (Request::Write(writes), chunks) => return Ok(Some((writes, chunks))),
             (Request::Commit, _) => return Ok(None),
-            _ => return Err(Error::unexpected_message()),
+            batch => return Ok(Some(batch)),
         }
     };
+    let process = |batch: Result<_, Error>| match (batch?, base) {
+        ((Request::Write(writes), chunks), _) => extractor.write(writes, chunks),
+        ((Request::Offer(writes), _), Some(base)) => {
+            let first = writes.first().map_or(0, |write| write.number);
+            let reused = extractor.reuse(&writes, base);
+            // The peer needs a reply after a failure too, because another thread waits for its next request.
+            let numbers = reused.as_ref().map_or(Vec::new(), Clone::clone);
+            reused.and(connection.send(&Reply::Reused { first, numbers }, &[]))
+        }
+        _ => Err(Error::unexpected_message()),
+    };
     // One more thread than CPUs receives while the others work.
-    let written = for_each(threads(MAX_THREADS) + 1, crate::until_error(next_batch), |batch| {
-        batch.and_then(|(writes, chunks)| extractor.write(writes, chunks))
-    });
-    extractor.finish(written)
+    extractor.finish(for_each(threads(MAX_THREADS) + 1, crate::until_error(next_batch), process))
 }

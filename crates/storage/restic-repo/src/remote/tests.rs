@@ -1,5 +1,6 @@
 //! Runs both sides of the protocol on real files.
 
+mod base;
 mod changes;
 mod guards;
 mod holes;
@@ -169,7 +170,8 @@ impl Fixture {
     fn restore(&self, backup: &Backup) -> Result<PathBuf, Error> {
         let contents = self.repository.contents(backup)?;
         let progress = Progress::default();
-        let path = contents.restore_on_node(&self.connect(), "/data".as_ref(), Value::Null, &progress)?;
+        let path =
+            contents.restore_on_node(&self.connect(), "/data".as_ref(), Value::Null, None, &progress)?;
         assert_eq!(progress.done(), progress.total());
         Ok(path)
     }

@@ -38,6 +38,24 @@ struct PlannedWrite {
     bytes: Bytes,
 }
 
+impl PlannedWrite {
+    /// Describes the chunk without its data.
+    fn to_offer(&self) -> Write {
+        let Self { blob, path, offset, number, file, .. } = self;
+        let uncompressed_length = u32::try_from(blob.size()).ok();
+        let file = file.as_deref().cloned();
+        Write {
+            path: path.clone(),
+            offset: *offset,
+            id: blob.id,
+            length: 0,
+            uncompressed_length,
+            file,
+            number: *number,
+        }
+    }
+}
+
 /// Visits the entries below a path, each directory before its entries.
 struct Walk<'a> {
     contents: &'a Contents,
@@ -188,6 +206,11 @@ impl Contents {
         target: &dyn Target,
         cancel: &CancellationToken,
     ) -> Result<(), Error> {
+        let reused = target.offer(&mut batch.iter().map(PlannedWrite::to_offer))?;
+        batch.retain(|write| !reused.contains(&write.number));
+        if batch.is_empty() {
+            return Ok(());
+        }
         batch.sort_by_key(|write| (write.blob.pack, write.blob.offset));
         let runs = batch
             .chunk_by_mut(|a, b| a.blob.pack == b.blob.pack && b.blob.offset <= a.blob.end() + MAX_GAP_BYTES);

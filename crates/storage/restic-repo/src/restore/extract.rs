@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -71,7 +71,7 @@ pub(crate) struct Write {
     pub(super) file: Option<Node>,
     /// The chunk's position in the whole restore.
     #[serde(default)]
-    pub(super) number: u64,
+    pub(crate) number: u64,
 }
 
 impl Write {
@@ -84,6 +84,10 @@ impl Write {
 pub(crate) trait Target: Sync {
     /// Creates an entry. Calls come one at a time, a directory before its entries.
     fn create(&self, entry: Entry) -> Result<(), Error>;
+    /// Has the target write the chunks of a batch that it already has, and returns their numbers.
+    fn offer(&self, _writes: &mut dyn Iterator<Item = Write>) -> Result<Vec<u64>, Error> {
+        Ok(Vec::new())
+    }
     /// Writes a batch of concatenated chunks. Calls come concurrently and in any order.
     fn write(&self, writes: Vec<Write>, chunks: Bytes) -> Result<(), Error>;
 }
@@ -187,6 +191,42 @@ impl<'a> Extractor<'a> {
         self.tree.set(fs_tree::Target::open(self.root)?).map_err(|_| io::ErrorKind::AlreadyExists.into())
     }
 
+    /// Writes the chunks that `base` has at the same place, and returns their numbers. Only a chunk's hash counts, so
+    /// `base` may be damaged, or change meanwhile.
+    pub(crate) fn reuse(&self, writes: &[Write], base: &fs_tree::Target) -> Result<Vec<u64>, Error> {
+        self.check_space()?;
+        let mut reused = Vec::new();
+        let mut bytes = Vec::new();
+        for of_file in writes.chunk_by(|a, b| a.path == b.path) {
+            let Ok(file) = base.open_to_read(&of_file[0].path.0) else { continue };
+            for write in of_file {
+                bytes.resize(write.size() as usize, 0);
+                if file.read_exact_at(&mut bytes, write.offset).is_ok() && Id::digest(&bytes) == write.id {
+                    self.write_chunk(write, &bytes)
+                        .map_err(Error::file("write", &write.path.below(self.root)))?;
+                    self.progress.add_done(write.size());
+                    reused.push(write);
+                }
+            }
+        }
+        self.record(reused.iter().copied())?;
+        Ok(reused.iter().map(|write| write.number).collect())
+    }
+
+    fn check_space(&self) -> Result<(), Error> {
+        if statvfs(self.root).is_ok_and(|stat| stat.f_bavail * stat.f_frsize < self.headroom) {
+            return Err(Error::file("write", self.root)(Errno::NOSPC.into()));
+        }
+        Ok(())
+    }
+
+    /// Adds written chunks to the checkpoint.
+    fn record<'w>(&self, writes: impl Iterator<Item = &'w Write>) -> Result<(), Error> {
+        let Some(checkpoint) = &self.checkpoint else { return Ok(()) };
+        let chunks = writes.map(|write| (write.number, write.size())).collect();
+        checkpoint.add(chunks).map_err(Error::file("sync", self.root))
+    }
+
     /// A backup does not record holes, so every block of zeros becomes one.
     fn write_chunk(&self, write: &Write, bytes: &[u8]) -> io::Result<()> {
         let tree = self.tree()?;
@@ -223,9 +263,7 @@ impl Target for Extractor<'_> {
     }
 
     fn write(&self, writes: Vec<Write>, mut chunks: Bytes) -> Result<(), Error> {
-        if statvfs(self.root).is_ok_and(|stat| stat.f_bavail * stat.f_frsize < self.headroom) {
-            return Err(Error::file("write", self.root)(Errno::NOSPC.into()));
-        }
+        self.check_space()?;
         // Adjacent chunks are written together, because each write starts its own writeback.
         for run in
             writes.chunk_by(|a, b| a.path == b.path && a.offset.checked_add(a.size()) == Some(b.offset))
@@ -243,9 +281,6 @@ impl Target for Extractor<'_> {
             self.write_chunk(&run[0], &plain).map_err(Error::file("write", &path))?;
             self.progress.add_done(plain.len() as u64);
         }
-        let Some(checkpoint) = &self.checkpoint else { return Ok(()) };
-        checkpoint
-            .add(writes.iter().map(|write| (write.number, write.size())).collect())
-            .map_err(Error::file("sync", self.root))
+        self.record(writes.iter())
     }
 }

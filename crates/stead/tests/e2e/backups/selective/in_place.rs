@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use super::{assert_fails, in_pod, stateful_set, undo_command};
-use crate::backups::OffsiteStorage;
+use crate::backups::{OffsiteStorage, largest_file};
 use crate::harness::{Hosts, Stead, until};
 
 const RESTORE: &str = "backup restore --only sts/db --yes";
@@ -90,6 +90,30 @@ fn resumes_after_a_kill_in_each_phase(stead: &mut Stead) {
 
 #[test]
 #[ignore = "needs root"]
+fn restore_downloads_only_the_chunks_that_the_volume_lacks() {
+    let offsite = OffsiteStorage::new();
+    let stead = Stead::start("restore-reuse", &["busybox"]);
+    stead.apply(&stateful_set("default", 1, "standard").to_string());
+    in_pod(&stead, "db-0", "head -c 8000000 /dev/urandom >/data/table; echo old >/data/row");
+    let content = || in_pod(&stead, "db-0", "cat /data/table /data/row | md5sum");
+    let expected = content();
+    stead.run(&offsite.backup_command("create", "--init -n default"));
+    // A restore that reads the table from the repository now fails.
+    let pack = largest_file(&offsite.path("backups/data"));
+    let mut bytes = fs::read(&pack).expect("a pack");
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&pack, bytes).expect("a pack");
+
+    in_pod(&stead, "db-0", "echo new >/data/row");
+    stead.run(RESTORE);
+    assert_eq!(content(), expected);
+    in_pod(&stead, "db-0", "rm /data/table");
+    assert_fails(&stead, RESTORE, "is damaged");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn no_pod_starts_on_a_volume_whose_restore_failed() {
     let (offsite, stead) = (OffsiteStorage::new(), Stead::start("restore-failed", &["busybox"]));
     stead.apply(&stateful_set("default", 1, "standard").to_string());
@@ -110,6 +134,7 @@ fn no_pod_starts_on_a_volume_whose_restore_failed() {
     damaged[intact.len() / 2] ^= 1;
     fs::write(&pack, damaged).expect("a pack");
 
+    in_pod(&stead, "db-0", "rm /data/table");
     let pod = stead.field("pod/db-0", ".metadata.uid");
     assert_fails(&stead, RESTORE, "cannot restore pvc/data-db-0");
     assert_eq!(stead.field("pod/db-0", ".metadata.uid"), pod, "the set is not stopped");

@@ -20,8 +20,8 @@ fn interrupted_restore_skips_its_durable_chunks() {
         let mut bytes = 0;
         std::thread::scope(|scope| {
             scope.spawn(|| serve(&node, &storage));
-            let result =
-                scope.spawn(|| contents.restore_on_node(&leader, "/data".as_ref(), Value::Null, &progress));
+            let result = scope
+                .spawn(|| contents.restore_on_node(&leader, "/data".as_ref(), Value::Null, None, &progress));
             scope.spawn(|| {
                 while let Ok((reply, _)) = to_node.receive_reply()
                     && relay.send(&reply, &[]).is_ok()

@@ -117,7 +117,7 @@ fn backup(nodes: &Nodes, write: &dyn Fn()) -> Copied {
     session.copy_frozen(false)?;
     session.finish()?.remove(0)?.add_to(&writer, data)?;
     let contents = repository.contents(&writer.commit("a", "", Vec::new())?)?;
-    Ok(contents.restore_on_node(&connect(), data, Value::Null, &Default::default())?)
+    Ok(contents.restore_on_node(&connect(), data, Value::Null, None, &Default::default())?)
 }
 
 struct Storage {
