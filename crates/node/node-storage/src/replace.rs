@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use node_rpc::receive;
@@ -16,7 +17,10 @@ use tunnel::service::ServiceStream;
 use volumes::{ReplaceRequest, ReplaceStep, Volumes, Writers};
 
 use crate::error::respond;
-use crate::{Error, Machine};
+use crate::{Error, Machine, Workers};
+
+/// The time for which a commit waits for the sandbox of a pod whose containers have exited.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A lock for each volume with a running step. A new leader may repeat a step before it has ended.
 #[derive(Default)]
@@ -56,7 +60,11 @@ impl Writers for Requester {
 /// # Errors
 ///
 /// Fails if the stream is closed.
-pub async fn serve(machine: Arc<dyn Machine>, mut stream: ServiceStream) -> io::Result<()> {
+pub async fn serve(
+    machine: Arc<dyn Machine>,
+    workers: &dyn Workers,
+    mut stream: ServiceStream,
+) -> io::Result<()> {
     let request = receive(&mut stream).await?;
     let closed = CancellationToken::new();
     let _cancel_on_drop = closed.clone().drop_guard();
@@ -67,7 +75,7 @@ pub async fn serve(machine: Arc<dyn Machine>, mut stream: ServiceStream) -> io::
     };
     let result = tokio::select! {
         biased;
-        result = execute(machine, request, Requester(closed.clone())) => result,
+        result = execute(machine, workers, request, Requester(closed.clone())) => result,
         never = watch_stream => never,
     };
     respond(&mut stream, result).await
@@ -75,12 +83,18 @@ pub async fn serve(machine: Arc<dyn Machine>, mut stream: ServiceStream) -> io::
 
 async fn execute(
     machine: Arc<dyn Machine>,
+    workers: &dyn Workers,
     request: ReplaceRequest,
     requester: Requester,
 ) -> Result<(), Error> {
     let exclusive = machine.storage().replacements.of(&request.volume).lock_owned().await;
     let mut external = None;
-    if matches!(request.step, ReplaceStep::Commit { .. }) {
+    let claim = Key::new(&request.staged.namespace, &request.staged.claim);
+    let is_commit = matches!(request.step, ReplaceStep::Commit { .. });
+    if is_commit {
+        if !machine.users(&claim).await?.is_empty() {
+            workers.wait_for_release(&claim, RELEASE_TIMEOUT).await;
+        }
         let volume = check_unused(&*machine, &request).await?;
         machine.storage().wait_for_file_commit(&request.volume).await;
         external = Arc::clone(&machine).open_external(volume).await?;
@@ -90,7 +104,10 @@ async fn execute(
         }
     }
     // The step keeps its lock and its data even if this future is dropped.
+    let owner = Arc::clone(&machine);
     let replace = move |volumes: &Volumes| {
+        // A backup or a sync that reads the files while they are overwritten must not be kept.
+        let _change = is_commit.then(|| owner.storage().database_changes.begin(claim));
         let result = volumes.replace(&request, external.as_ref().map(|data| data.path()), &requester);
         (result, external, exclusive)
     };

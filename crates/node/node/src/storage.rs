@@ -65,7 +65,7 @@ impl Node {
 
     /// Serves `REPLACE_VOLUME`.
     pub async fn serve_replace(self, stream: ServiceStream) -> io::Result<()> {
-        node_storage::replace::serve(self.host, stream).await
+        node_storage::replace::serve(self.host, &*self.manager, stream).await
     }
 
     /// Starts to serve `FREEZE`, in a task that a shutdown waits for, so that the pods are thawed.

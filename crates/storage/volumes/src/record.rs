@@ -112,6 +112,14 @@ impl VolumeSpec {
     pub fn is_device(&self) -> bool {
         self.backing == Backing::Image && self.fs_type.is_none()
     }
+
+    /// Returns whether the directory or image of one volume can serve as that of the other.
+    pub(crate) fn has_same_storage(&self, other: &Self) -> bool {
+        let storage = |spec: &Self| {
+            (spec.fs_type, spec.enforce_size, (spec.backing == Backing::Image).then_some(spec.capacity_bytes))
+        };
+        storage(self) == storage(other)
+    }
 }
 
 /// Reads the record in the volume's directory.

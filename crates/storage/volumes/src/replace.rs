@@ -3,6 +3,8 @@
 //! The two directories are exchanged with one rename, so the volume has either all of its old data or all of the new.
 //! The old data then moves to the trash under the staged name. Every step can be repeated after a crash.
 
+mod deleted;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
@@ -43,7 +45,9 @@ pub enum ReplaceStep {
     StageSnapshot(String),
     /// Take it out of the trash.
     StageTrashed,
-    /// Exchange its data with the PV's, and move it to the trash.
+    /// Have the commit take this deleted volume from the trash. It fails if the data would have to be copied.
+    StageDeleted(String),
+    /// Exchange its data with the PV's, and move it to the trash. One that a user has moved there is taken out first.
     Commit {
         /// A unique ID, which makes a repeated request harmless.
         operation: String,
@@ -82,14 +86,18 @@ impl Volumes {
                 disk.prepare_exchange(volume, &staged.name, requester)
             }
             ReplaceStep::StageTrashed => {
-                if !self.on_disk(staged.disk.as_deref())?.find_dir(&staged.name)?.exists() {
-                    self.borrow_trashed(&staged.name)?;
-                }
+                self.borrow_if_trashed(staged)?;
                 // The volume may have moved to another disk since its data was replaced.
                 self.target_disk(staged)?.prepare_exchange(volume, &staged.name, requester)
             }
-            ReplaceStep::Trash => self.delete(&staged.name, SystemTime::now()).map(drop),
-            ReplaceStep::Purge => self.purge(&staged.name),
+            ReplaceStep::StageDeleted(name) => {
+                self.target_disk(staged)?.reserve_deleted(volume, staged, name)
+            }
+            ReplaceStep::Trash => {
+                self.end_reservation(staged)?;
+                self.delete(&staged.name, SystemTime::now()).map(drop)
+            }
+            ReplaceStep::Purge => self.end_reservation(staged).and_then(|()| self.purge(&staged.name)),
             ReplaceStep::Commit { operation, keep_empty } => {
                 match external {
                     Some(path) => self.exchange_contents(path, staged, operation)?,
@@ -103,11 +111,18 @@ impl Volumes {
         }
     }
 
+    fn borrow_if_trashed(&self, staged: &VolumeSpec) -> Result<(), VolumeError> {
+        let exists = self.on_disk(staged.disk.as_deref())?.find_dir(&staged.name)?.exists();
+        if exists { Ok(()) } else { self.borrow_trashed(&staged.name) }
+    }
+
     fn exchange(&self, volume: &str, staged: &VolumeSpec, operation: &str) -> Result<(), VolumeError> {
         let live_dir = self.find_dir(volume)?;
         let staged_dir = self.volume_dir(&staged.name)?;
         let now = staged.time.unwrap_or_else(Timestamp::now);
         if !is_marked(&live_dir, operation)? {
+            self.take_reserved(staged)?;
+            self.borrow_if_trashed(staged)?;
             let _lock = live_dir.exists().then(|| packed::lock(&live_dir)).transpose()?;
             let patched = self.unpack_or_patch(volume, &staged.name)?;
             // The PVC may have been expanded since the staged volume was created.
@@ -169,6 +184,7 @@ impl Volumes {
                 return Ok(());
             }
         }
+        self.borrow_if_trashed(staged)?;
         self.ensure_unpacked(&staged.name)?;
         let path = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
         let copy = if staged.is_device() { copy_device } else { Self::mirror };
@@ -328,6 +344,18 @@ mod tests {
         volumes.replace(&commit("restore"), Some(&live), &NoWriters).unwrap();
         assert_eq!(fs::read(live.join("row")).unwrap(), b"new");
         assert_eq!(fs::read(volumes.trash().unwrap()[0].dir.join("data/row")).unwrap(), b"old");
+    }
+
+    #[test]
+    fn commit_takes_a_staged_volume_that_was_deleted_out_of_the_trash() {
+        for is_external in [false, true] {
+            let (_dir, volumes) = open();
+            let live = volumes.provision(&spec("live")).unwrap();
+            fs::write(volumes.provision(&spec("staged")).unwrap().join("new"), "").unwrap();
+            volumes.delete("staged", SystemTime::now()).unwrap();
+            volumes.replace(&commit("restore"), is_external.then_some(&live), &NoWriters).unwrap();
+            assert_eq!(entries(&live).unwrap(), ["new"], "external: {is_external}");
+        }
     }
 
     #[test]

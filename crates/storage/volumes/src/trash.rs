@@ -25,6 +25,8 @@ use crate::{stored, tree};
 pub(crate) const TRASH: &str = ".trash";
 /// The empty file in an entry that does not expire, because it may be the newest copy of its volume.
 const HELD: &str = "held";
+/// The link in an entry that a restore is about to take. Its target is the name of the staged volume.
+pub(crate) const RESERVED: &str = "reserved";
 /// The link whose target is the end of an entry's writes, if that was before its deletion: its node was off when its
 /// PVC was deleted, or a restore has read it and returned it to the trash. A link is created atomically, and takes no
 /// block of a full disk.
@@ -61,12 +63,22 @@ impl TrashedVolume {
 
     /// Returns the time after which nothing has written to it.
     pub(crate) fn first_deleted_at(&self) -> Result<SystemTime, VolumeError> {
-        Ok(stored::read_link(&self.dir.join(FIRST_DELETION), parse_time)?.intact().unwrap_or(self.deleted_at))
+        Ok(first_deletion(&self.dir)?.unwrap_or(self.deleted_at))
     }
 }
 
+/// Returns the recorded end of the writes to the volume in `dir`.
+pub(crate) fn first_deletion(dir: &Path) -> Result<Option<SystemTime>, VolumeError> {
+    Ok(stored::read_link(&dir.join(FIRST_DELETION), parse_time)?.intact())
+}
+
+/// Returns whether the entry in `dir` is known to be neither held nor reserved.
+pub(crate) fn may_expire(dir: &Path) -> bool {
+    [HELD, RESERVED].iter().all(|name| matches!(stored::exists(&dir.join(name)), Ok(false)))
+}
+
 /// Records the end of the writes to the volume in `dir`, unless it has an earlier record or no longer exists.
-fn record_first_deletion(dir: &Path, time: SystemTime) -> Result<(), VolumeError> {
+pub(crate) fn record_first_deletion(dir: &Path, time: SystemTime) -> Result<(), VolumeError> {
     let path = dir.join(FIRST_DELETION);
     match std::os::unix::fs::symlink(format_time(time), &path) {
         Err(error) if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound) => {
@@ -222,6 +234,7 @@ impl Volumes {
     pub fn undelete(&self, name: &str) -> Result<(), VolumeError> {
         self.undelete_as(name, name)?;
         let disk = self.locate(name)?;
+        stored::remove(&disk.volume_dir(name)?.join(RESERVED))?;
         forget_first_deletion(&disk.volume_dir(name)?)?;
         disk.unpack(name, disk.headroom()?)
     }
@@ -296,7 +309,7 @@ impl Volumes {
             removed.extend(disk.empty_trash_of_disk(is_due)?);
             disk.expire_file_changes(&|_, time| is_due("", time));
             disk.free_unused_blocks();
-            disk.remove_abandoned_patches()?;
+            disk.remove_abandoned_patches();
         }
         removed.sort();
         Ok(removed)
@@ -311,8 +324,9 @@ impl Volumes {
         let mut removed = Vec::new();
         for name in entries(&trash)? {
             let is_due = parse(&name).is_some_and(|(volume, deleted_at)| is_due(volume, deleted_at));
-            let may_expire = || matches!(stored::exists(&trash.join(&name).join(HELD)), Ok(false));
-            if name.strip_suffix(REMOVING).and_then(parse).is_some() || (is_due && may_expire()) {
+            if name.strip_suffix(REMOVING).and_then(parse).is_some()
+                || (is_due && may_expire(&trash.join(&name)))
+            {
                 match remove_entry(&directory, &trash.join(&name)) {
                     Ok(()) => removed.push(name),
                     Err(error) => tracing::warn!(%error, "cannot remove a deleted volume from the trash"),

@@ -8,7 +8,7 @@ use plan_core::storage::claim_record::ClaimRecord;
 use storage_plan::space::trash::{MIN_RETENTION, RETENTION, retention, select};
 
 use crate::persistent::DATA;
-use crate::trash::CLAIM_RECORD;
+use crate::trash::{CLAIM_RECORD, may_expire};
 use crate::{FsStats, TrashedVolume, TreeSize, VolumeError, Volumes, quota, record, stored, tree_size};
 
 /// The sizes of the entries of one disk that may give way, by their directory.
@@ -32,7 +32,9 @@ fn is_filling(dir: &Path, quota_usage: impl Fn(&Path) -> Option<TreeSize>) -> bo
 impl TrashedVolume {
     /// Returns the time at which the entry expires, or `None` if only a user removes it.
     pub fn expires_at(&self) -> Option<SystemTime> {
-        self.is_held().ok().filter(|is_held| !is_held)?;
+        if !may_expire(&self.dir) {
+            return None;
+        }
         let claim = stored::read_json::<ClaimRecord>(&self.dir.join(CLAIM_RECORD));
         let is_ephemeral = claim.ok().and_then(stored::Stored::intact).is_some_and(|claim| claim.ephemeral);
         self.deleted_at.checked_add(retention(&self.name, is_ephemeral))

@@ -149,8 +149,10 @@ impl Job {
                 let VolumeSpec { lineage, position, time: stored, .. } =
                     blocking(move || read_spec(&reader, &name)).await?;
                 let staged = VolumeSpec { lineage, position, time: stored.or(time), ..target.staged.clone() };
+                let base = Some(target.volume.as_str());
+                let contents = Arc::clone(contents);
                 let restored =
-                    restore_volume(&self.cx, Arc::clone(contents), volume, &target.node, &staged, transfer);
+                    restore_volume(&self.cx, contents, volume, &target.node, &staged, base, transfer);
                 return restored.await.map(drop).context(&context);
             }
             Data::Snapshot { name, node, .. } if *node != target.node => {
@@ -158,6 +160,9 @@ impl Job {
             }
             Data::Snapshot { name, .. } => ReplaceStep::StageSnapshot(name.clone()),
             Data::Former { name, node, time } => {
+                if *node == target.node && self.reserve_deleted(&target, name).await {
+                    return Ok(());
+                }
                 return self.fetch(&target, name, vec![node.clone()], *time).await.context(&context);
             }
             Data::Staged => return Ok(()),
@@ -177,12 +182,8 @@ impl Job {
             let mut target = self.target(volume)?;
             target.staged.time = Some(self.cx.now());
             csi::mount_on(&self.cx, &target.volume, Some(&target.node)).await;
-            let result = self.request(&target, step).await?;
-            if result.is_err() {
-                // The staged volume has no PV, so a user may have moved it to the trash.
-                self.request(&target, ReplaceStep::StageTrashed).await?.ok();
-            }
-            result
+            self.request(&target, step)
+                .await?
                 .map_err(Error::Other)
                 .context(format!("cannot replace the data of pvc/{}", volume.claim))?;
             csi::annotate(&self.cx, &target.volume, is_host_path, DATA_NODE, Some(&target.node)).await?;

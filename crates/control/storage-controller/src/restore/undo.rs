@@ -29,6 +29,12 @@ impl Job {
         self.fetch(target, trashed, nodes, None).await
     }
 
+    /// Returns whether the commit will rename a deleted volume on the target's node, so that it needs no copy.
+    pub(super) async fn reserve_deleted(&self, target: &Target, name: &str) -> bool {
+        let step = ReplaceStep::StageDeleted(name.to_owned());
+        !self.restore.is_copy() && matches!(self.request(target, step).await, Ok(Ok(())))
+    }
+
     /// Creates the staged volume as a copy of a volume without a PV on one of the nodes, which ends up in the trash.
     /// The volume's lineage forks at `time`, so that later copies do not count as its ancestors.
     pub(super) async fn fetch(

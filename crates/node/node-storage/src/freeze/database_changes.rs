@@ -1,4 +1,4 @@
-//! Tells a freeze whether the node itself has replaced the files of a database meanwhile, which no frozen pod prevents.
+//! Tells a freeze whether the node itself has replaced a database or a volume meanwhile, which no frozen pod prevents.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -60,14 +60,16 @@ fn editor_protects_a_namespace_and_restores_from_each_kind_of_copy() {
     stead.run("restore app --to-namespace copy --yes");
     expect_log(&stead, "deploy/app -n copy", "snapshot 1-1-1");
 
+    let file_identity = || stead.shell("deploy/app", "stat -c %i /data/log");
+    let written = file_identity();
     for (deleted, text) in [("deploy/app", "kept"), ("deploy/app pvc/app", "trash")] {
         write(text);
         stead.run(&format!("delete {deleted} --cascade=foreground"));
         run("restore app --yes");
         expect_log(&stead, "deploy/app", &format!("{text} 1-1-1"));
     }
-    // That volume is newer than the snapshot and the backup.
-    assert_contains(&run("restore app --dry-run"), "from volume");
+    assert_eq!(file_identity(), written, "the deleted volume is renamed, not copied");
+    assert_contains(&run("restore app --dry-run"), "from snapshot manual");
     let listed = stead.run("backup ls -n default");
     let backup = listed.lines().last().and_then(|line| line.split(' ').next()).expect("an ID");
     run(&format!("restore app --from {backup} --yes"));

@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use fs_tree::{MIN_TRACKED_BYTES, Root};
+use fs_tree::{Listing, MIN_TRACKED_BYTES, Root};
 use rustix::fs::{FallocateFlags, fallocate, ioctl_ficlone, syncfs};
 use storage_plan::passes::{self, Pass};
 
@@ -38,8 +38,7 @@ const MAX_ABORTED_FREEZES: usize = 2;
 type RunRound<'f> = &'f mut dyn FnMut(&Round<'_>) -> io::Result<RoundResult>;
 
 /// Returns whether a tree has large files that its tracker does not follow.
-fn is_untracked(root: &Root) -> bool {
-    let Ok(listing) = root.scan(true) else { return true };
+pub(crate) fn is_untracked(root: &Root, listing: &Listing) -> bool {
     let largest = listing.files().max_by_key(|file| file.entry.version.size);
     largest.filter(|file| file.entry.version.size >= MIN_TRACKED_BYTES).is_some_and(|listed| {
         root.open_file(listed)
@@ -107,7 +106,8 @@ impl CopyJob<'_> {
         let root =
             if self.source_spec.snapshot.is_some() { open(&data) } else { self.volumes.tracked_root(&data) }?;
         let is_image = self.source_spec.backing == Backing::Image;
-        match if is_image && has_reflinks(self.staging) && is_untracked(&root) {
+        let is_tracked = || root.scan(true).is_ok_and(|listing| !is_untracked(&root, &listing));
+        match if is_image && has_reflinks(self.staging) && !is_tracked() {
             self.reflink_image()?
         } else {
             None

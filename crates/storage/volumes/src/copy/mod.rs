@@ -40,6 +40,7 @@ use crate::persistent::{DATA, Volumes};
 use crate::record::{self, Backing, VolumeSpec};
 use contents::FileCopier;
 use job::CopyJob;
+pub(crate) use job::is_untracked;
 use round::{Limits, Round};
 use tree::TreeCopy;
 pub use writers::{NoWriters, Writers};
@@ -248,7 +249,7 @@ impl Volumes {
     }
 
     fn clear_staging(&self) -> Result<(), VolumeError> {
-        self.remove_abandoned_patches()?;
+        self.remove_abandoned_patches();
         let staging_root = self.dir.join(STAGING_DIR);
         if !staging_root.exists() {
             return Ok(());

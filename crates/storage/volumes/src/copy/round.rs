@@ -97,20 +97,30 @@ pub(crate) fn prefetched(file: &OpenFile, ranges: &[Range<u64>]) -> impl Iterato
 }
 
 /// Ends a copy that is no longer needed or takes too much space. Even a briefly full disk would break other writers.
+#[derive(Clone)]
 pub(crate) struct Limits<'a> {
     /// The bytes that stay free on the file system of the copy.
     reserve: u64,
     writers: &'a dyn Writers,
     unchecked_bytes: Cell<u64>,
+    /// The bytes that may still be written.
+    budget: Cell<u64>,
 }
 
 impl<'a> Limits<'a> {
     pub(crate) fn new(reserve: u64, writers: &'a dyn Writers) -> Self {
-        Self { reserve, writers, unchecked_bytes: Cell::new(0) }
+        Self { reserve, writers, unchecked_bytes: Cell::new(0), budget: Cell::new(u64::MAX) }
+    }
+
+    /// Also ends a copy of differences that writes more than this many bytes.
+    pub(crate) fn at_most(self, bytes: u64) -> Self {
+        Self { budget: Cell::new(bytes), ..self }
     }
 
     /// Counts bytes that have been written to a file.
     pub(crate) fn check(&self, file: &File, written: u64) -> io::Result<()> {
+        let budget = self.budget.get().checked_sub(written);
+        self.budget.set(budget.ok_or_else(|| io::Error::other("most of its data differs"))?);
         let unchecked = self.unchecked_bytes.get() + written;
         self.unchecked_bytes.set(unchecked % SPACE_CHECK_BYTES);
         if unchecked >= SPACE_CHECK_BYTES

@@ -10,12 +10,13 @@ use std::time::SystemTime;
 
 use fs_tree::entry::EntryKind;
 use fs_tree::scrub::{self, Scrub};
-use fs_tree::{Baseline, Item, Listing, Proof, Unproven};
+use fs_tree::{Baseline, Item, Listing, MIN_TRACKED_BYTES, Proof, Unproven};
 
-use super::map::{Index, MapWriter};
+use super::map::{Index, Map, MapWriter};
 use super::node::{self, Node};
 use super::pool::Pool;
-use super::runs::BLOCK;
+use super::runs::{self, BLOCK};
+use super::uncached;
 use crate::copy::round::{Limits, Round, RoundResult};
 use crate::integrity::Repair;
 use content::{Store, Update};
@@ -117,7 +118,13 @@ impl<'a> Capture<'a> {
         let mut map = MapWriter::new(&self.base.map, cursor.0);
         let mut vanished = HashSet::new();
         let mut unproven = Unproven::default();
-        for item in listing.items() {
+        let mut upcoming = self.store.bypasses_cache.then(|| listing.items());
+        for (number, item) in listing.items().enumerate() {
+            if let Some(upcoming) = &mut upcoming
+                && number.is_multiple_of(uncached::BATCH)
+            {
+                self.reload(round, upcoming.by_ref().take(uncached::BATCH))?;
+            }
             let node = match &item.kind {
                 EntryKind::File(_) => self.file(round, &item, settled.next() == Some(true), &scrub)?,
                 EntryKind::HardLink(first) if vanished.contains(first) => None,
@@ -143,6 +150,24 @@ impl<'a> Capture<'a> {
             self.base = Index::new(&self.store.pool, std::mem::take(&mut self.base.map))?;
         }
         Ok(unproven)
+    }
+
+    /// Drops files from the page cache, and starts to read the small ones and their stored blocks from the disk.
+    fn reload<'l>(&mut self, round: &Round<'_>, items: impl Iterator<Item = Item<'l>>) -> io::Result<()> {
+        let mut stored = Vec::new();
+        for item in items.filter(Item::is_file) {
+            let Some(file) = round.open(&item)? else { continue };
+            fs_tree::drop_cache(&file.file);
+            if file.size < MIN_TRACKED_BYTES {
+                uncached::prefetch(&file.file, 0..file.size);
+                let known = self.base.find(&self.store.pool, &item.path)?.unwrap_or_default();
+                if known.size() == Some(file.size) {
+                    stored.extend(runs::stored(&known.runs));
+                }
+            }
+        }
+        self.store.pool.prefetch(stored);
+        Ok(())
     }
 
     /// Returns a file's entry in the base, and the evidence that it is up to date.
@@ -231,11 +256,12 @@ impl<'a> Capture<'a> {
         self.base.map.write(path)
     }
 
-    /// Like [`Capture::finish`], but first reads the new blocks back from the disk.
-    pub(super) fn finish_verified(mut self, path: &Path) -> io::Result<()> {
+    /// Like [`Capture::finish`], but reads the new blocks back from the disk, and returns the map. The caller keeps the
+    /// pool open until it has written that.
+    pub(super) fn finish_verified(mut self) -> io::Result<Map> {
         self.finish_blocks()?;
         self.store.pool.verify_added()?;
-        self.base.map.write(path)
+        Ok(self.base.map)
     }
 
     fn finish_blocks(&mut self) -> io::Result<()> {

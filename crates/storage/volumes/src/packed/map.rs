@@ -1,7 +1,7 @@
 //! The list of a snapshot's entries, in traversal order. It is split into pages, which are stored in the pool and
 //! shared like data. The file `map` only lists the pages.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::path::Path;
 use std::{fs, io};
 
@@ -70,6 +70,18 @@ impl Map {
     ) -> io::Result<()> {
         self.pages.iter().try_for_each(|page| page.read(pool)?.into_iter().try_for_each(&mut visit))
     }
+
+    /// Returns the blocks of this map that another one in the same pool does not have.
+    pub(super) fn blocks_missing_from(&self, other: &Self, pool: &Pool) -> io::Result<BlockSet> {
+        let mut blocks = BlockSet::default();
+        for (map, shared, is_member) in [(self, other, true), (other, self, false)] {
+            let shared: HashSet<&Page> = shared.pages.iter().collect();
+            for page in map.pages.iter().filter(|page| !shared.contains(page)) {
+                page.mark(pool, &mut blocks, is_member)?;
+            }
+        }
+        Ok(blocks)
+    }
 }
 
 impl Page {
@@ -90,8 +102,12 @@ impl Page {
 
     /// Removes the blocks of the page and its files from a set.
     pub(super) fn keep(&self, pool: &Pool, unused: &mut BlockSet) -> io::Result<()> {
+        self.mark(pool, unused, false)
+    }
+
+    fn mark(&self, pool: &Pool, set: &mut BlockSet, is_member: bool) -> io::Result<()> {
         for used in self.read(pool)?.iter().map(|node| &node.runs).chain([&self.runs]) {
-            runs::stored(used).for_each(|blocks| unused.set(blocks, false));
+            runs::stored(used).for_each(|blocks| set.set(blocks, is_member));
         }
         Ok(())
     }

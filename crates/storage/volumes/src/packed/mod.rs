@@ -11,6 +11,7 @@ mod capture;
 mod checksums;
 mod collect;
 mod map;
+mod method;
 mod node;
 mod pool;
 mod read;
@@ -18,6 +19,7 @@ mod rollback;
 mod runs;
 #[cfg(test)]
 mod tests;
+mod uncached;
 mod unchanged;
 mod unpack;
 
@@ -198,16 +200,25 @@ impl Volumes {
         let limits = Limits::new(if spec.backing == Backing::Image { 0 } else { reserve }, requester);
         let install = |from: &Path, from_fd: &File, data: &Path| {
             self.sync_unpacked(from, from_fd)?;
-            packed.verify_written(data).map_err(&error)?;
+            packed.verify_written(data, Map::default()).map_err(&error)?;
             self.install(from, &spec, &dir)
         };
         if self.is_being_patched(name)? {
             let from = self.patching_dir(name);
-            let from_fd = File::open(&from).map_err(VolumeError::io("open", &from))?;
-            let data = self.open_data(&from, &spec)?;
-            packed.restore(&data, &limits).map_err(&error)?;
-            install(&from, &from_fd, &data)?;
-            return self.remove_patching_dir(name);
+            let restore = || {
+                let from_fd = File::open(&from).map_err(VolumeError::io("open", &from))?;
+                let data = self.open_data(&from, &spec)?;
+                packed.restore(&data, &limits).map_err(&error)?;
+                install(&from, &from_fd, &data)
+            };
+            match restore() {
+                Ok(()) => return self.remove_patching_dir(name),
+                // The files may be immutable, or on a damaged part of the disk.
+                Err(error) if is_packed(&dir) && self.has_space(packed.copy_space(&spec))? => {
+                    tracing::warn!(%error, "volume {name} gets new files");
+                }
+                Err(error) => return Err(error),
+            }
         }
         let staging = Staging::new(self, name)?;
         let data = self.create_empty(&staging.dir, &spec)?;

@@ -116,6 +116,15 @@ impl Node {
         if let Some(Kind::File(size)) = self.kind { Some(size) } else { None }
     }
 
+    /// Returns whether both have the same blocks and metadata, apart from their access times.
+    pub(super) fn is_same_file(&self, other: &Self) -> bool {
+        self.kind == other.kind
+            && self.runs == other.runs
+            && self.permissions == other.permissions
+            && self.xattrs == other.xattrs
+            && self.times.first_chunk::<2>() == other.times.first_chunk()
+    }
+
     /// Returns whether a listed entry is this one, and has not changed apart from its access time. A file with a mark
     /// still needs a query.
     pub(super) fn is_current(&self, item: &Item<'_>) -> bool {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use rustix::io::Errno;
 
 use super::checksums::BlockChecksums;
 use super::runs::{self, BLOCK, BlockSet, HOLE};
-use super::{CHECKSUMS, POOL, fd_path};
+use super::{CHECKSUMS, POOL, fd_path, uncached};
 use crate::copy::round::CHUNK_BYTES;
 use crate::integrity::{UNKNOWN, checksum};
 
@@ -138,6 +139,17 @@ impl Pool {
         }
     }
 
+    /// Starts to read ranges of blocks, with one request for those that follow each other.
+    pub(super) fn prefetch(&self, ranges: impl IntoIterator<Item = Range<u64>>) {
+        let mut joined = Vec::new();
+        ranges
+            .into_iter()
+            .for_each(|blocks| runs::push(&mut joined, blocks.end - blocks.start, blocks.start));
+        for blocks in runs::stored(&joined) {
+            uncached::prefetch(&self.file, blocks.start * BLOCK..blocks.end * BLOCK);
+        }
+    }
+
     pub(super) fn sync(&self) -> io::Result<()> {
         self.files().try_for_each(File::sync_all)
     }
@@ -213,9 +225,14 @@ impl Pool {
         self.drop_cache();
         let mut buffer = vec![0; CHUNK_BYTES as usize];
         let added = self.added();
-        for part in added.ranges().flat_map(|range| fs_tree::split(range, CHUNK_BYTES / BLOCK)) {
-            if !self.read_checked(&[part.end - part.start, part.start], &mut buffer, true)?.is_empty() {
-                return Err(io::Error::other("a block differs from what was written: check the disk"));
+        let parts =
+            Vec::from_iter(added.ranges().flat_map(|range| fs_tree::split(range, CHUNK_BYTES / BLOCK)));
+        for batch in parts.chunks(uncached::BATCH) {
+            self.prefetch(batch.iter().cloned());
+            for part in batch {
+                if !self.read_checked(&[part.end - part.start, part.start], &mut buffer, true)?.is_empty() {
+                    return Err(io::Error::other("a block differs from what was written: check the disk"));
+                }
             }
         }
         Ok(())

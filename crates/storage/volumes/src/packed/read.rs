@@ -7,13 +7,14 @@ use std::path::Path;
 use blocks::hash::{Hash, hash};
 use fs_tree::{StoredFile, StoredTree, Visit, align, split};
 
-use super::MAP;
 use super::map::Map;
 use super::node::Node;
 use super::pool::Pool;
 use super::runs::{self, BLOCK, HOLE};
+use super::{MAP, uncached};
 use crate::copy::round::{CHUNK_BYTES, Limits};
 use crate::integrity::Repair;
+use crate::{Backing, VolumeSpec};
 
 /// An open packed copy. It stays readable even if it is deleted.
 pub(crate) struct Packed {
@@ -33,6 +34,11 @@ impl Packed {
         Ok(Self { pool, map, repair })
     }
 
+    /// Returns the space that a plain volume with this content takes.
+    pub(super) fn copy_space(&self, volume: &VolumeSpec) -> u64 {
+        if volume.backing == Backing::Image { volume.capacity_bytes } else { self.map.data_bytes }
+    }
+
     /// Returns whether it is the image of a block volume.
     pub(crate) fn is_image(&self) -> bool {
         let nodes = self.map.pages.first().and_then(|page| page.read(&self.pool).ok()).unwrap_or_default();
@@ -41,9 +47,14 @@ impl Packed {
 
     /// Visits the entries in traversal order. A salvage skips those that are damaged.
     pub(super) fn for_each_node(&self, mut visit: impl FnMut(Node) -> io::Result<()>) -> io::Result<()> {
+        self.for_each_page(|nodes| nodes.into_iter().try_for_each(&mut visit))
+    }
+
+    /// Like [`Packed::for_each_node`], with the entries of one page at a time.
+    pub(super) fn for_each_page(&self, mut visit: impl FnMut(Vec<Node>) -> io::Result<()>) -> io::Result<()> {
         for page in &self.map.pages {
             match page.read(&self.pool) {
-                Ok(nodes) => nodes.into_iter().try_for_each(&mut visit)?,
+                Ok(nodes) => visit(nodes)?,
                 Err(_) => self.repair.fail_entries()?,
             }
         }
@@ -66,13 +77,25 @@ impl Packed {
         Ok(())
     }
 
-    /// Reads all blocks from the disk, and repairs them where that is possible.
-    pub(super) fn verify(&self, limits: &Limits<'_>) -> io::Result<()> {
+    /// Reads the blocks that a `verified` map does not have from the disk, and repairs them where that is possible.
+    pub(super) fn verify(&self, verified: &Map, limits: &Limits<'_>) -> io::Result<()> {
+        let unverified = self.map.blocks_missing_from(verified, &self.pool)?;
         let mut buffer = vec![0; CHUNK_BYTES as usize];
-        self.for_each_node(|node| {
-            for (blocks, address) in runs::pieces(&node.runs, CHUNK_BYTES / BLOCK) {
-                self.read(&node, blocks.start, &[blocks.end - blocks.start, address], &mut buffer)?;
-                limits.check(&self.pool.file, 0)?;
+        self.for_each_page(|nodes| {
+            let mut parts = Vec::new();
+            for node in &nodes {
+                for (blocks, address) in runs::pieces(&node.runs, CHUNK_BYTES / BLOCK) {
+                    let stored = unverified.within(address..address + (blocks.end - blocks.start));
+                    parts
+                        .extend(stored.map(|stored| (node, blocks.start + (stored.start - address), stored)));
+                }
+            }
+            for batch in parts.chunks(uncached::BATCH) {
+                self.pool.prefetch(batch.iter().map(|(_, _, stored)| stored.clone()));
+                for (node, first, stored) in batch {
+                    self.read(node, *first, &[stored.end - stored.start, stored.start], &mut buffer)?;
+                    limits.check(&self.pool.file, 0)?;
+                }
             }
             Ok(())
         })

@@ -1,11 +1,11 @@
 //! Gives a volume the content of a packed copy. Both ways verify that copy while the pods still run.
 //!
-//! If the disk has the space, the copy is unpacked beside the volume, and the commit only exchanges the two. Otherwise
+//! If most of the data differs, the copy is unpacked beside the volume, and the commit only exchanges the two. Otherwise
 //! the volume is *patched*. It is first packed too, by comparing its content with the pool, which stores only the
 //! difference. That packed copy is the undo journal. The commit then:
 //!
 //! 1. adds the last changes to it, and makes it the volume's map;
-//! 2. moves the volume's files to `.patching`, and writes the blocks that differ;
+//! 2. moves the volume's files to `.patching`, and writes and verifies the blocks that differ;
 //! 3. exchanges the two packed copies, which is the commit point;
 //! 4. moves the files back.
 //!
@@ -15,14 +15,15 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fs_tree::Root;
+use fs_tree::{Listing, Root};
 
 use super::capture::Capture;
 use super::map::{Index, Map};
+use super::method::{self, Method, Sizes};
 use super::pool::Pool;
-use super::{BASE_MAP, MAP, ORIGIN, data_name, is_packed, remove_packed};
-use crate::copy::Staging;
+use super::{BASE_MAP, MAP, ORIGIN, Packed, data_name, is_packed, remove_packed};
 use crate::copy::round::{Limits, Round};
+use crate::copy::{Staging, is_untracked};
 use crate::files::{ensure_dir, entries, sync};
 use crate::persistent::{has_content, has_plain_content};
 use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
@@ -30,31 +31,9 @@ use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
 /// The directory with the files of the volumes that are being patched.
 const PATCHING_DIR: &str = ".patching";
 
-/// The way to replace a volume's data.
-#[derive(Debug, PartialEq, Eq)]
-enum Method {
-    Unpack,
-    Patch,
-    /// Neither fits without this many more bytes.
-    Neither(u64),
-}
-
-/// Chooses between a copy and a patch of the given sizes. `patch_bytes` is costly, and `None` if a patch is impossible.
-///
-/// A copy is preferred if it takes at most half of the space, which other volumes of the group may need too.
-fn choose<E>(
-    available: u64,
-    copy_bytes: u64,
-    patch_bytes: impl FnOnce() -> Result<Option<u64>, E>,
-) -> Result<Method, E> {
-    if copy_bytes <= available / 2 {
-        return Ok(Method::Unpack);
-    }
-    Ok(match patch_bytes()?.filter(|bytes| *bytes < copy_bytes) {
-        Some(bytes) if bytes <= available => Method::Patch,
-        None if copy_bytes <= available => Method::Unpack,
-        smaller => Method::Neither(smaller.unwrap_or(copy_bytes) - available),
-    })
+/// Returns the size of a tree's files in whole blocks, without their holes.
+fn data_bytes(listing: &Listing) -> u64 {
+    listing.items().map(|item| item.data_bytes().next_multiple_of(super::runs::BLOCK)).sum()
 }
 
 /// A volume whose files have been patched, and wait in `.patching` for the exchange.
@@ -106,31 +85,61 @@ impl Volumes {
         }
         let spec = self.describe(staged)?;
         let wanted = self.open_packed(&dir).map_err(self.unpack_error(staged))?;
-        let copy_bytes =
-            if spec.backing == Backing::Image { spec.capacity_bytes } else { wanted.map.data_bytes };
+        let copy_space = wanted.copy_space(&spec);
         let headroom = self.headroom()?;
         let available = self.space()?.available.saturating_sub(headroom);
-        let limits = Limits::new(headroom, requester);
-        let patch_bytes = || {
-            let estimate = || self.estimate_patch(volume, &dir, &wanted.map, requester);
-            self.can_patch(volume, staged).then(estimate).transpose()
+        let prepare = || {
+            let method = if !self.can_patch(volume, staged) {
+                method::smaller(available, copy_space, None)
+            } else if method::leaves_space(available, copy_space) {
+                self.cheaper_method(volume, &dir, &wanted)?
+            } else {
+                let patch_space = self.estimate_patch(volume, &dir, &wanted.map, requester)?;
+                method::smaller(available, copy_space, Some(patch_space))
+            };
+            if let Method::Patch(journal_bytes) = method {
+                self.prepare_patch(
+                    volume,
+                    staged,
+                    &wanted,
+                    Limits::new(headroom, requester).at_most(journal_bytes),
+                )?;
+            }
+            Ok(method)
         };
-        match choose(available, copy_bytes, patch_bytes)? {
-            Method::Unpack => self.unpack_for(staged, headroom, requester),
-            Method::Neither(missing) => {
+        match prepare() {
+            Ok(Method::Patch(_)) => Ok(()),
+            Ok(Method::Unpack) => self.unpack_for(staged, headroom, requester),
+            Ok(Method::Neither(missing)) => {
                 Err(VolumeError::NoSpaceForRollback { missing, path: self.dir.clone() })
             }
-            Method::Patch => {
-                wanted.verify(&limits).map_err(self.unpack_error(staged))?;
-                let root = self.open_live(volume)?;
-                let pack = || {
-                    let mut capture = self.start_undo(volume, &dir, limits)?.comparing_all();
-                    capture.round(&Round::new(&root, true))?;
-                    capture.finish_verified(&dir.join(BASE_MAP))
-                };
-                pack().map_err(self.unpack_error(volume))
+            // A copy does not depend on the volume, which may also be too damaged to read.
+            Err(error) if copy_space <= available && requester.is_copy_wanted() => {
+                tracing::info!(%error, "volume {volume} is replaced with a copy instead of being patched");
+                self.unpack_for(staged, headroom, requester)
             }
+            Err(error) => Err(error),
         }
+    }
+
+    /// Compares all content of a volume with the pool, stores the difference, and verifies the other wanted blocks.
+    fn prepare_patch(
+        &self,
+        volume: &str,
+        staged: &str,
+        wanted: &Packed,
+        limits: Limits<'_>,
+    ) -> Result<(), VolumeError> {
+        let dir = self.volume_dir(staged)?;
+        let root = self.open_live(volume)?;
+        let pack = || {
+            let mut capture = self.start_undo(volume, &dir, limits.clone())?.comparing_all();
+            capture.round(&Round::new(&root, true))?;
+            capture.finish_verified()
+        };
+        let current = pack().map_err(self.unpack_error(volume))?;
+        wanted.verify(&current, &limits).map_err(self.unpack_error(staged))?;
+        current.write(&dir.join(BASE_MAP)).map_err(self.unpack_error(staged))
     }
 
     /// Gives a staged volume its plain data, or else patches the files of `volume`, which the caller has locked.
@@ -149,10 +158,11 @@ impl Volumes {
             return self.unpack(staged, self.headroom()?).map(|()| None);
         }
         let patched = Patched { _staged_lock: super::lock(&self.volume_dir(staged)?)? };
-        match self.patch(volume, staged) {
-            Ok(()) => Ok(Some(patched)),
-            Err(error) => self.unpack_locked(volume, 0, &NoWriters).and(Err(error)),
-        }
+        let Err(error) = self.patch(volume, staged) else { return Ok(Some(patched)) };
+        self.unpack_locked(volume, 0, &NoWriters)?;
+        // The same error could end every further attempt, while the pods are down.
+        tracing::warn!(%error, "volume {volume} cannot be patched, and is replaced with a copy if that fits");
+        self.unpack_locked(staged, self.headroom()?, &NoWriters).map(|()| None).or(Err(error))
     }
 
     /// Returns the patched files to a volume that has been exchanged.
@@ -179,24 +189,23 @@ impl Volumes {
     }
 
     /// Removes the patched files of volumes that have been deleted or replaced since, and so have a complete copy.
-    pub(crate) fn remove_abandoned_patches(&self) -> Result<(), VolumeError> {
+    pub(crate) fn remove_abandoned_patches(&self) {
         for volume in entries(&self.dir.join(PATCHING_DIR)).unwrap_or_default() {
             let dir = File::open(self.dir.join(&volume));
             let is_in_use = dir.as_ref().is_ok_and(|dir| dir.try_lock().is_err());
-            if !is_in_use && self.is_being_patched(&volume).is_ok_and(|is_patched| !is_patched) {
-                self.remove_patching_dir(&volume)?;
+            if !is_in_use
+                && self.is_being_patched(&volume).is_ok_and(|is_patched| !is_patched)
+                && let Err(error) = self.remove_patching_dir(&volume)
+            {
+                tracing::warn!(%error, "cannot remove the former files of volume {volume}");
             }
         }
-        Ok(())
     }
 
     fn can_patch(&self, volume: &str, staged: &str) -> bool {
-        let storage = |spec: &VolumeSpec| {
-            (spec.fs_type, spec.enforce_size, (spec.backing == Backing::Image).then_some(spec.capacity_bytes))
-        };
         is_packed(&self.dir.join(staged))
             && self.describe(volume).ok().zip(self.describe(staged).ok()).is_some_and(|(live, staged)| {
-                storage(&live) == storage(&staged) && self.dir.join(volume).join(data_name(&live)).exists()
+                live.has_same_storage(&staged) && self.dir.join(volume).join(data_name(&live)).exists()
             })
     }
 
@@ -216,6 +225,30 @@ impl Volumes {
         Ok(Capture::new(pool, base, self.repair(&dir), limits))
     }
 
+    /// Chooses the method if the disk has the space for either.
+    fn cheaper_method(
+        &self,
+        volume: &str,
+        staged_dir: &Path,
+        wanted: &Packed,
+    ) -> Result<Method, VolumeError> {
+        let root = self.open_live(volume)?;
+        let choose = || {
+            let listing = root.scan(true)?;
+            // The commit would read the large files again, while the pods are down.
+            if is_untracked(&root, &listing) {
+                return Ok(Method::Unpack);
+            }
+            let latest = self.latest_snapshot(volume, Some(wanted.pool.id));
+            let latest = Map::read(&latest.as_deref().unwrap_or(staged_dir).join(MAP))?;
+            let older = wanted.map.blocks_missing_from(&latest, &wanted.pool)?.bytes();
+            // The image of a block volume is allocated, whatever it contains.
+            let volume = if root.is_dir() { data_bytes(&listing) } else { latest.data_bytes };
+            Ok(method::cheaper(Sizes { copy: wanted.map.data_bytes, volume, older }))
+        };
+        choose().map_err(self.unpack_error(volume))
+    }
+
     /// Returns the space for the undo journal, and for the growth of a directory.
     fn estimate_patch(
         &self,
@@ -228,9 +261,8 @@ impl Volumes {
         let is_directory = self.describe(volume)?.backing == Backing::Directory;
         let estimate = || {
             let listing = root.scan(true)?;
-            let used: u64 =
-                listing.items().map(|item| item.data_bytes().next_multiple_of(super::runs::BLOCK)).sum();
-            let growth = if is_directory { wanted.data_bytes.saturating_sub(used) } else { 0 };
+            let growth =
+                if is_directory { wanted.data_bytes.saturating_sub(data_bytes(&listing)) } else { 0 };
             let capture = self.start_undo(volume, staged_dir, Limits::new(0, requester))?;
             Ok(capture.estimate(&Round::new(&root, true), &listing)? + growth)
         };
@@ -250,8 +282,8 @@ impl Volumes {
             let mut capture = self.start_undo(volume, &staged_dir, limits)?;
             Pool::open_to_write(&staged_dir)?.link(&live_dir)?;
             capture.round(&Round::new(&root, false))?;
-            capture.finish_verified(&live_dir.join(MAP))?;
-            Map::read(&live_dir.join(MAP))
+            let current = capture.finish_verified()?;
+            current.write(&live_dir.join(MAP)).map(|()| current)
         };
         let current = pack().map_err(self.unpack_error(volume))?;
         drop(root);
@@ -272,28 +304,9 @@ impl Volumes {
         sync(&live_dir)?;
         self.assign_project(&dir, &spec)?;
         let data = self.open_data(&dir, &spec)?;
-        wanted.patch(&data, current, &Limits::new(0, &NoWriters)).map_err(self.unpack_error(staged))?;
-        self.sync_unpacked(&dir, &dir_fd)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn copy_is_preferred_while_it_leaves_space() {
-        for (copy_bytes, patch_bytes, expected) in [
-            (15, Some(1), Method::Unpack),
-            (20, Some(1), Method::Patch),
-            (20, Some(25), Method::Unpack),
-            (30, None, Method::Unpack),
-            (100, Some(30), Method::Patch),
-            (100, Some(42), Method::Neither(12)),
-            (40, Some(300), Method::Neither(10)),
-            (100, None, Method::Neither(70)),
-        ] {
-            assert_eq!(choose(30, copy_bytes, || Ok::<_, ()>(patch_bytes)), Ok(expected));
-        }
+        let error = self.unpack_error(staged);
+        wanted.patch(&data, current.clone(), &Limits::new(0, &NoWriters)).map_err(&error)?;
+        self.sync_unpacked(&dir, &dir_fd)?;
+        wanted.verify_written(&data, current).map_err(error)
     }
 }

@@ -38,6 +38,25 @@ pub(super) fn pieces(runs: &[u64], limit: u64) -> impl Iterator<Item = (Range<u6
     })
 }
 
+/// Returns the first `end` blocks of `new` whose addresses differ from those in `old`, as holes and as pieces of at most
+/// `limit` stored blocks, each with the address of its first block.
+pub(super) fn differences(old: &[u64], new: &[u64], end: u64, limit: u64) -> Vec<(Range<u64>, u64)> {
+    let mut old = Cursor::new(old);
+    let mut new = Cursor::new(new);
+    let mut found = Vec::new();
+    let mut next = 0;
+    while next < end {
+        let (count, old_address) = old.first(next..end);
+        let (mut count, address) = new.first(next..next + count);
+        if address != old_address {
+            count = if address == HOLE { count } else { count.min(limit) };
+            found.push((next..next + count, address));
+        }
+        next += count;
+    }
+    found
+}
+
 /// Looks up blocks in ascending order. A hole follows the end of the file.
 pub(super) struct Cursor<'r> {
     runs: &'r [u64],
@@ -88,19 +107,36 @@ impl BlockSet {
         }
     }
 
+    pub(super) fn contains(&self, block: u64) -> bool {
+        self.0.get(block as usize / 64).is_some_and(|word| (word >> (block % 64)) & 1 == 1)
+    }
+
+    /// Returns the size of the blocks.
+    pub(super) fn bytes(&self) -> u64 {
+        self.0.iter().map(|word| u64::from(word.count_ones()) * BLOCK).sum()
+    }
+
+    /// Returns the members among consecutive addresses.
+    pub(super) fn within(&self, blocks: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+        consecutive(blocks.filter(|block| self.contains(*block)))
+    }
+
     pub(super) fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
         let words = self.0.iter().zip(0_u64..).filter(|(word, _)| **word != 0);
-        let mut blocks = words
-            .flat_map(|(word, index)| {
-                (0..64).filter(move |bit| (word >> bit) & 1 == 1).map(move |bit: u64| index * 64 + bit)
-            })
-            .peekable();
-        std::iter::from_fn(move || {
-            let mut range = blocks.next().map(|first| first..first + 1)?;
-            while blocks.next_if_eq(&range.end).is_some() {
-                range.end += 1;
-            }
-            Some(range)
-        })
+        consecutive(words.flat_map(|(word, index)| {
+            (0..64).filter(move |bit| (word >> bit) & 1 == 1).map(move |bit: u64| index * 64 + bit)
+        }))
     }
+}
+
+/// Joins ascending addresses into ranges.
+fn consecutive(blocks: impl Iterator<Item = u64>) -> impl Iterator<Item = Range<u64>> {
+    let mut blocks = blocks.peekable();
+    std::iter::from_fn(move || {
+        let mut range = blocks.next().map(|first| first..first + 1)?;
+        while blocks.next_if_eq(&range.end).is_some() {
+            range.end += 1;
+        }
+        Some(range)
+    })
 }

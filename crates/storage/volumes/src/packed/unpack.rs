@@ -10,10 +10,10 @@ use fs_tree::entry::{Entry, EntryKind, Meta, display_path, parent, path_error};
 use fs_tree::{Root, Target, Writer};
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::Packed;
 use super::map::{Index, Map};
 use super::node::Node;
-use super::runs::{self, BLOCK, Cursor, HOLE};
+use super::runs::{self, BLOCK, HOLE};
+use super::{Packed, uncached};
 use crate::copy::round::{CHUNK_BYTES, Limits};
 
 const CHUNK_BLOCKS: u64 = CHUNK_BYTES / BLOCK;
@@ -24,6 +24,37 @@ enum Present {
     Known(Index),
     /// Any content, which is compared.
     Unknown,
+}
+
+/// An entry, and its relation to the file that has its path.
+struct Change {
+    new: Node,
+    /// The present regular file, if it is known.
+    old: Option<Node>,
+    /// The blocks that differ from those of `old`, each with its address.
+    pieces: Vec<(Range<u64>, u64)>,
+}
+
+impl Change {
+    fn new(new: Node, old: Option<Node>) -> Self {
+        let old = old.filter(|old| old.size().is_some());
+        let old_runs = old.as_ref().map_or(&[][..], |old| &old.runs);
+        // An image may be larger than its copy, and is not truncated.
+        let old_size = if new.path.is_empty() { old.as_ref().and_then(Node::size) } else { None };
+        let end = new.size().max(old_size).unwrap_or(0).div_ceil(BLOCK);
+        let pieces = runs::differences(old_runs, &new.runs, end, CHUNK_BLOCKS);
+        Self { new, old, pieces }
+    }
+
+    /// Returns the pieces that have data.
+    fn stored(&self) -> impl Iterator<Item = &(Range<u64>, u64)> {
+        self.pieces.iter().filter(|(_, address)| *address != HOLE)
+    }
+}
+
+/// Returns the addresses of a piece that has data.
+fn addresses((blocks, address): &(Range<u64>, u64)) -> Range<u64> {
+    *address..address + (blocks.end - blocks.start)
 }
 
 impl Packed {
@@ -50,50 +81,72 @@ impl Packed {
         self.write(to, Present::Unknown, limits)
     }
 
-    /// Reads the files back from the disk, to which they must have been synced.
-    pub(super) fn verify_written(&self, to: &Path) -> io::Result<()> {
-        let target = Target::open(to)?;
-        self.for_each_node(|node| {
-            if node.size().is_none() {
-                return Ok(());
+    /// Visits the entries in traversal order, in batches whose reads can overlap.
+    fn for_each_batch(
+        &self,
+        present: &mut Index,
+        mut visit: impl FnMut(&[Change]) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.for_each_page(|nodes| {
+            let mut changes = Vec::new();
+            for new in nodes {
+                let old = present.find(&self.pool, &new.path)?;
+                changes.push(Change::new(new, old));
             }
-            let file = target.open_to_read(&node.path)?;
-            fs_tree::drop_cache(&file);
-            for (blocks, address) in runs::pieces(&node.runs, CHUNK_BLOCKS) {
-                if let Some(block) = self.differing(&file, &node, blocks, address)?.first() {
-                    return Err(io::Error::other(format!(
-                        "byte {} of {} differs from what was written: check the disk",
-                        block * BLOCK,
-                        display_path(&node.path)
-                    )));
+            changes.chunks(uncached::BATCH).try_for_each(&mut visit)
+        })
+    }
+
+    /// Reads the blocks that differ from those of `replaced` back from the disk, to which they must have been synced.
+    pub(super) fn verify_written(&self, to: &Path, replaced: Map) -> io::Result<()> {
+        let target = Target::open(to)?;
+        self.for_each_batch(&mut Index::new(&self.pool, replaced)?, |changes| {
+            let mut files = Vec::new();
+            for change in changes.iter().filter(|change| change.stored().next().is_some()) {
+                let file = target.open_to_read(&change.new.path)?;
+                fs_tree::drop_cache(&file);
+                files.push((change, file));
+            }
+            let pieces = files.iter().flat_map(|(change, file)| {
+                change.stored().map(move |(blocks, address)| (file, &change.new, blocks, *address))
+            });
+            for batch in Vec::from_iter(pieces).chunks(uncached::BATCH) {
+                for (file, _, blocks, _) in batch {
+                    uncached::prefetch(file, blocks.start * BLOCK..blocks.end * BLOCK);
+                }
+                for &(file, node, blocks, address) in batch {
+                    if let Some(block) = self.differing(file, node, blocks.clone(), address)?.first() {
+                        return Err(io::Error::other(format!(
+                            "byte {} of {} differs from what was written: check the disk",
+                            block * BLOCK,
+                            display_path(&node.path)
+                        )));
+                    }
                 }
             }
             Ok(())
         })
     }
 
-    fn write(&self, to: &Path, mut present: Present, limits: &Limits<'_>) -> io::Result<()> {
+    fn write(&self, to: &Path, present: Present, limits: &Limits<'_>) -> io::Result<()> {
+        let is_known = matches!(present, Present::Known(_));
+        let mut index = if let Present::Known(index) = present { index } else { Index::default() };
         let mut buffer = vec![0; CHUNK_BYTES as usize];
         let mut writer = to.is_dir().then(|| Writer::open(to)).transpose()?;
-        self.for_each_node(|new| {
-            let old = match &mut present {
-                Present::Known(index) => {
-                    index.find(&self.pool, &new.path)?.filter(|old| old.size().is_some())
-                }
-                Present::Unknown => None,
-            };
-            let mut write_file = |file: &File| match present {
-                Present::Known(_) => {
-                    let old_runs = old.as_ref().map_or(&[][..], |old| &old.runs);
-                    self.write_difference(file, old_runs, &new, &mut buffer, limits)
-                }
-                Present::Unknown => self.write_compared(file, &new, &mut buffer, limits),
+        let mut write_entry = |change: &Change| {
+            let Change { new, old, .. } = change;
+            let mut write_file = |file: &File| match is_known {
+                true => self.write_difference(file, change, &mut buffer, limits),
+                false => self.write_compared(file, new, &mut buffer, limits),
             };
             let Some(writer) = &mut writer else {
                 let image = File::options().read(true).write(true).open(to)?;
                 image.set_len(image.metadata()?.len().max(new.size().unwrap_or(0)))?;
                 return write_file(&image);
             };
+            if old.as_ref().is_some_and(|old| old.is_same_file(new)) {
+                return Ok(());
+            }
             let entry = new.entry()?;
             if self.repair.has_lost_entries() && !prepare_orphan(writer, &entry)? {
                 return Ok(());
@@ -101,15 +154,15 @@ impl Packed {
             if new.size().is_none() {
                 return writer.put(&entry, false);
             }
-            if old
-                .as_ref()
-                .is_some_and(|old| old.runs == new.runs && old.entry().is_ok_and(|old| old == entry))
-            {
-                return Ok(());
-            }
-            writer.put(&entry, matches!(present, Present::Known(_)) && old.is_none())?;
+            writer.put(&entry, is_known && old.is_none())?;
             write_file(&writer.file()?.1)?;
             writer.end_file()
+        };
+        self.for_each_batch(&mut index, |changes| {
+            if is_known {
+                self.pool.prefetch(changes.iter().filter_map(|change| change.stored().next()).map(addresses));
+            }
+            changes.iter().try_for_each(&mut write_entry)
         })?;
         writer.map_or(Ok(()), Writer::finish)
     }
@@ -118,24 +171,19 @@ impl Packed {
     fn write_difference(
         &self,
         file: &File,
-        old_runs: &[u64],
-        node: &Node,
+        change: &Change,
         buffer: &mut [u8],
         limits: &Limits<'_>,
     ) -> io::Result<()> {
-        let end = file.metadata()?.len().div_ceil(BLOCK);
-        let mut old = Cursor::new(old_runs);
-        let mut new = Cursor::new(&node.runs);
-        let mut next = 0;
-        while next < end {
-            let (count, old_address) = old.first(next..end);
-            let (mut count, address) = new.first(next..next + count);
-            if address != old_address {
-                count = if address == HOLE { count } else { count.min(CHUNK_BLOCKS) };
-                self.write_run(file, node, next..next + count, address, buffer)?;
-                limits.check(file, if address == HOLE { 0 } else { count * BLOCK })?;
+        for batch in change.pieces.chunks(uncached::BATCH) {
+            // The first piece of each file has been requested.
+            if change.pieces.len() > 1 {
+                self.pool.prefetch(batch.iter().filter(|(_, address)| *address != HOLE).map(addresses));
             }
-            next += count;
+            for (blocks, address) in batch {
+                self.write_run(file, &change.new, blocks.clone(), *address, buffer)?;
+                limits.check(file, if *address == HOLE { 0 } else { (blocks.end - blocks.start) * BLOCK })?;
+            }
         }
         Ok(())
     }

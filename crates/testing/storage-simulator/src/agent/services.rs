@@ -33,7 +33,7 @@ impl Agent {
             services::VOLUME_PLACEMENT => placement::serve(&*self, &*self, stream).await?,
             services::VOLUME_COPIES => placement::serve_copies(&self.storage, stream).await?,
             services::REPLICA_CHECK => placement::serve_check(&self.storage, stream).await?,
-            services::REPLACE_VOLUME => node_storage::replace::serve(self, stream).await?,
+            services::REPLACE_VOLUME => node_storage::replace::serve(self.clone(), &*self, stream).await?,
             services::FREEZE => {
                 let request = receive(&mut stream).await?;
                 node_storage::freeze::serve(self, &request, stream, std::future::pending()).await;

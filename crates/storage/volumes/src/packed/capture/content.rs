@@ -3,13 +3,14 @@
 use std::io;
 use std::ops::Range;
 
-use fs_tree::{CacheGuard, OpenFile, at_idle_priority};
+use fs_tree::{CacheGuard, MIN_TRACKED_BYTES, OpenFile, at_idle_priority};
 use rustix::fs::{Advice, fadvise};
 
 use crate::copy::round::{CHUNK_BYTES, Limits, Round, prefetched};
 use crate::integrity::Repair;
 use crate::packed::pool::Pool;
 use crate::packed::runs::{self, BLOCK, Cursor, HOLE};
+use crate::packed::uncached;
 
 /// Writeback starts after this many bytes, which also keeps a first snapshot from filling the page cache.
 const WRITEBACK_BYTES: u64 = 16 << 20;
@@ -69,6 +70,7 @@ enum Comparison {
 pub(super) struct Store<'a> {
     pub(super) pool: Pool,
     pub(super) base_has_checksums: bool,
+    /// Whether large files are read with direct I/O.
     pub(super) bypasses_cache: bool,
     /// Whether blocks are only counted.
     pub(super) is_dry_run: bool,
@@ -79,7 +81,7 @@ pub(super) struct Store<'a> {
     repair: Repair,
     limits: Limits<'a>,
     unflushed_bytes: u64,
-    new: Vec<u8>,
+    new: uncached::Buffer,
     old: Vec<u8>,
 }
 
@@ -99,7 +101,7 @@ impl<'a> Store<'a> {
             repair,
             limits,
             unflushed_bytes: 0,
-            new: vec![0; CHUNK_BYTES as usize],
+            new: uncached::Buffer::new(CHUNK_BYTES as usize),
             old: vec![0; CHUNK_BYTES as usize],
         }
     }
@@ -114,9 +116,6 @@ impl<'a> Store<'a> {
         compares: impl Fn(u64) -> bool,
     ) -> io::Result<Update<'u>> {
         let file = update.file;
-        if self.bypasses_cache {
-            fs_tree::drop_cache(&file.file);
-        }
         let mut next = 0;
         for range in update.schedule(ranges) {
             let end = range.end.min(file.size).div_ceil(BLOCK);
@@ -147,14 +146,19 @@ impl<'a> Store<'a> {
         let count = blocks.end - blocks.start;
         let offset = blocks.start * BLOCK;
         let length = (count * BLOCK).min(update.file.size - offset);
+        let mut old_runs = Vec::new();
+        update.old.share(blocks, &mut old_runs);
         let (data, padding) = self.new[bytes(0..count)].split_at_mut(length as usize);
         if let Some(cache) = &mut update.cache {
             cache.cover(offset..offset + length);
         }
-        update.at_priority(|| update.file.read_data(data, offset))?;
+        if self.bypasses_cache && update.file.size >= MIN_TRACKED_BYTES {
+            self.pool.prefetch(runs::stored(&old_runs));
+            uncached::read_direct(update.file, data, offset)?;
+        } else {
+            update.at_priority(|| update.file.read_data(data, offset))?;
+        }
         blocks::clear(padding);
-        let mut old_runs = Vec::new();
-        update.old.share(blocks, &mut old_runs);
         let comparisons = match compares {
             true => self.compare(update, offset, &old_runs, count)?,
             false => vec![Comparison::Unknown; count as usize],

@@ -105,11 +105,16 @@ fn snapshots_and_the_downtime_of_a_rollback_cost_what_changed() {
         disk.step("second", ReplaceStep::Purge).unwrap();
         assert!(disk.free_bytes() + allocated() >= available + CHANGED_BYTES);
         disk.step(STAGED, ReplaceStep::StageSnapshot("first".into())).unwrap();
-        assert_small("rollback", &measure(|| disk.commit(STAGED, "rollback")));
+        // Each block is read from the snapshot, and read back from the volume.
+        let commit = |operation| {
+            let [read, written] = measure(|| disk.commit(STAGED, operation));
+            assert_small(operation, &[read / 2, written]);
+        };
+        commit("rollback");
         assert_eq!(disk.contents("live"), first);
         ["first", "third"].into_iter().for_each(|name| disk.step(name, ReplaceStep::Purge).unwrap());
         disk.step(STAGED, ReplaceStep::StageTrashed).unwrap();
-        assert_small("undo", &measure(|| disk.commit(STAGED, "undo")));
+        commit("undo");
         assert_eq!(disk.contents("live"), third);
         disk.empty_trash();
         assert!(disk.free_bytes() >= free + TABLE_BYTES, "{kind:?}");
