@@ -8,7 +8,7 @@ use anyhow::Result;
 
 use crate::setup::{self, FIO, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, RSYNC, VALGRIND, WIREFILTER};
 use crate::shell::Runner;
-use crate::{cargo, host, images, root, shipped, target_dir};
+use crate::{cargo, conda_forge, host, images, root, shipped, target_dir};
 
 /// The command line of `cargo xtask bench`.
 #[derive(Clone, Debug, clap::Args)]
@@ -42,7 +42,12 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     images::ensure(&["busybox:latest", "postgres:17"], &target_dir().join("images"))?;
     let etcd = ("etcd", "etcd-server", "the etcd backend is benchmarked, too");
     let restic = ("restic", "restic", "backups are compared with its own");
-    bench.env("PATH", setup::path_with(&[etcd, restic], &target_dir().join("tools"))?);
+    let path = setup::path_with(&[etcd, restic], &target_dir().join("tools"))?;
+    // Debian's restic cannot restore only what differs.
+    let newer = conda_forge::is_available()
+        .then(|| conda_forge::ensure_standalone("restic-latest", &["restic".into()]));
+    let dirs = newer.transpose()?.into_iter().chain(std::env::split_paths(&path));
+    bench.env("PATH", std::env::join_paths(dirs)?);
     runner.run(bench.args(&args.flags))
 }
 

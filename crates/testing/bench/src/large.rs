@@ -3,7 +3,7 @@
 //! The volume is evicted from the page cache before each backup, snapshot and period of syncs. The *changed bytes* are
 //! those of the WAL, and a page for each of its full-page images, so stead plays no part in counting them.
 
-mod limits;
+pub(crate) mod limits;
 
 use std::fs;
 use std::path::Path;

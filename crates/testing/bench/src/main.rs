@@ -29,6 +29,7 @@ mod protected;
 mod receiver;
 mod report;
 mod request;
+mod restores;
 mod scale;
 mod scrape;
 mod services;
@@ -71,7 +72,7 @@ struct Args {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
-    /// backup, move, files, large, database and protected parts
+    /// backup, restore, move, files, large, database and protected parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -79,6 +80,8 @@ struct Args {
     jobs: usize,
     #[command(flatten)]
     backup: backup::Sizes,
+    #[command(flatten)]
+    restores: restores::Sizes,
     #[command(flatten)]
     large: large::Options,
     #[command(flatten)]
@@ -128,6 +131,8 @@ enum Part {
     Machines,
     /// Backups and restores, compared with restic
     Backup,
+    /// Restores in place, compared with restic and `cp -a`; needs 16 GB of disk
+    Restore,
     /// Volume moves, compared with rsync, and standby copies
     Move,
     /// Pauses for backups and snapshots of volumes with many files; needs 12 GB of disk
@@ -270,6 +275,9 @@ async fn measure_parts(
     }
     if args.is_selected(Part::Backup) {
         backup::measure(paths, &args.images, &args.backup, runs.min(3), report).await?;
+    }
+    if args.is_selected(Part::Restore) {
+        restores::measure(paths, &args.restores, runs.min(3), report).await?;
     }
     if args.is_selected(Part::Move) {
         moves::measure(paths, &args.images, args.backup.pgbench_scale, runs.min(3), report).await?;

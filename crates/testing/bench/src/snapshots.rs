@@ -100,7 +100,7 @@ async fn take_snapshot(client: &kube::Client) -> Result<Duration> {
 }
 
 /// Returns the longest gap between consecutive timestamps.
-fn longest_pause(clock: &str) -> Result<Duration> {
+pub(crate) fn longest_pause(clock: &str) -> Result<Duration> {
     let times: Vec<f64> = clock.lines().filter_map(|line| line.parse().ok()).collect();
     ensure!(times.len() > 1, "the pod logged fewer than two timestamps");
     let longest = times.windows(2).map(|pair| pair[1] - pair[0]).fold(0.0, f64::max);

@@ -74,8 +74,17 @@ pub(crate) fn reset_peak_memory(pid: u32) -> Result<()> {
 
 /// Returns the bytes that a process has read from files, whether or not they were in the page cache.
 pub(crate) fn read_bytes(pid: u32) -> Result<f64> {
+    io_counter(pid, "rchar: ")
+}
+
+/// Returns the bytes that a process has written to files.
+pub(crate) fn written_bytes(pid: u32) -> Result<f64> {
+    io_counter(pid, "wchar: ")
+}
+
+fn io_counter(pid: u32, name: &str) -> Result<f64> {
     let text = fs::read_to_string(format!("/proc/{pid}/io"))?;
-    Ok(text.lines().find_map(|line| line.strip_prefix("rchar: ")).context("no I/O accounting")?.parse()?)
+    Ok(text.lines().find_map(|line| line.strip_prefix(name)).context("no I/O accounting")?.parse()?)
 }
 
 /// Returns the bytes that the simulated host of a process has sent.

@@ -75,7 +75,7 @@ fn disk_number(dir: &Path) -> Result<String> {
 }
 
 /// Removes the clean pages of a tree from the page cache. Entries may disappear meanwhile.
-pub(super) fn evict(dir: &Path) -> Result<()> {
+pub(crate) fn evict(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
         if entry.file_type()?.is_dir() {
             evict(&entry.path())?;
