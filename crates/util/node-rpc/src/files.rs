@@ -6,6 +6,8 @@
 //! incomplete. No receiver trusts the paths or the order.
 
 pub mod node;
+mod outbox;
+pub mod reuse;
 
 use std::fmt::Write;
 use std::io::{self, ErrorKind};
@@ -14,6 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 
 use crate::Framing;
+pub use outbox::{BATCH_BYTES, Outbox};
+use reuse::{Digest, Query, Same};
 
 /// The protocol to which a client upgrades its connection.
 pub const PROTOCOL: &str = "stead-volume-files/1";
@@ -86,6 +90,8 @@ pub struct Request {
     pub dry_run: bool,
     /// Whether uploaded files keep the owners that the client sends, instead of getting the pod's.
     pub keep_owners: bool,
+    /// Whether the client of a download responds to a [`Message::Query`] after the first entry.
+    pub accepts_queries: bool,
 }
 
 impl Request {
@@ -105,6 +111,9 @@ impl Request {
         }
         if self.keep_owners {
             url.push_str("&keepOwners=true");
+        }
+        if self.accepts_queries {
+            url.push_str("&acceptsQueries=true");
         }
         if self.dry_run {
             url.push_str("&dryRun=All");
@@ -132,6 +141,12 @@ pub enum Message {
     Data(Vec<u8>),
     /// The next bytes of the last file are this many zeros.
     Hole(u64),
+    /// The next bytes of the last file are those that the receiver's file has there. Only follows a query.
+    Same(Same),
+    /// Requests [`Message::Digests`]. Release 0.5 lacks it, so the receiver must have declared that it accepts it.
+    Query(Query),
+    /// The digest of each part of a query that the receiver has.
+    Digests(Vec<Option<Digest>>),
     /// The part of a restore that has been transferred.
     Progress(Totals),
     /// The last message.
@@ -146,6 +161,9 @@ pub struct Totals {
     pub files: u64,
     /// The size of the regular files, with their holes.
     pub bytes: u64,
+    /// At the start of an upload, whether the node responds to a [`Message::Query`] before the first entry.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_queries: bool,
 }
 
 impl Totals {
@@ -202,7 +220,8 @@ pub enum Kind {
 pub struct Outcome {
     /// The files that have been sent or written.
     pub totals: Totals,
-    /// The number of existing files that have been replaced.
+    /// The number of existing files that have been replaced. A dry run counts those that differ in size, owner, mode
+    /// or time.
     pub replaced: u64,
     /// After a dry run, the number of files that the volume lacks, except those of a database that it has.
     pub missing: u64,
@@ -308,12 +327,17 @@ impl std::error::Error for Failure {}
 pub async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &Message) -> io::Result<()> {
     // A single write keeps the length and the message in one packet.
     let mut frame = Vec::new();
-    match message {
-        Message::Data(data) => FRAMES.write(&mut frame, &[&data[..], &[DATA_FRAME][..]]).await?,
-        other => FRAMES.write(&mut frame, &[serde_json::to_vec(other)?, vec![JSON_FRAME]]).await?,
-    }
+    encode(&mut frame, message).await?;
     stream.write_all(&frame).await?;
     stream.flush().await
+}
+
+/// Appends the frame of a message. It never waits.
+async fn encode(frames: &mut Vec<u8>, message: &Message) -> io::Result<()> {
+    match message {
+        Message::Data(data) => FRAMES.write(frames, &[&data[..], &[DATA_FRAME][..]]).await,
+        other => FRAMES.write(frames, &[&serde_json::to_vec(other)?[..], &[JSON_FRAME][..]]).await,
+    }
 }
 
 /// Receives a message, and reads nothing beyond it. Not cancellation-safe.
@@ -411,9 +435,12 @@ mod tests {
     async fn wire_format_is_stable() {
         let entry = Entry { path: b"a".to_vec(), kind: Kind::Symlink(vec![0xff]), ..Entry::default() };
         let json = br#"{"Entry":{"path":"a","kind":{"Symlink":[255]},"mode":0,"user":0,"group":0,"modified":[0,0]}}"#;
-        for (message, body) in
-            [(Message::Entry(entry), [&json[..], &[0]].concat()), (Message::Data(vec![7]), vec![7, 1])]
-        {
+        let start = br#"{"Start":{"files":0,"bytes":0}}"#;
+        for (message, body) in [
+            (Message::Entry(entry), [&json[..], &[0]].concat()),
+            (Message::Data(vec![7]), vec![7, 1]),
+            (Message::Start(Totals::default()), [&start[..], &[0]].concat()),
+        ] {
             let mut bytes = Vec::new();
             send(&mut bytes, &message).await.unwrap();
             assert_eq!(bytes[4..], body);

@@ -86,6 +86,7 @@ fn parse(query: &Query, namespace: String, claim: String) -> Result<files::Reque
     let change = query.get("change").map(str::to_owned);
     let dry_run = query.get("dryRun").is_some();
     let keep_owners = query.get("keepOwners") == Some("true");
+    let accepts_queries = query.get("acceptsQueries") == Some("true");
     match operation {
         Operation::Restore if copy.is_none() => Err(invalid("copy", "a restore needs a copy")),
         Operation::Upload | Operation::Changes | Operation::Undo if copy.is_some() => {
@@ -95,6 +96,16 @@ fn parse(query: &Query, namespace: String, claim: String) -> Result<files::Reque
         _ if dry_run && operation != Operation::Restore => {
             Err(invalid("dryRun", "only a restore has a dry run"))
         }
-        _ => Ok(files::Request { namespace, claim, operation, path, copy, change, dry_run, keep_owners }),
+        _ => Ok(files::Request {
+            namespace,
+            claim,
+            operation,
+            path,
+            copy,
+            change,
+            dry_run,
+            keep_owners,
+            accepts_queries,
+        }),
     }
 }
