@@ -48,10 +48,14 @@ pub struct FileChange {
     pub(super) outcome: Outcome,
     /// The databases that it replaces.
     pub(super) databases: Databases,
+    /// Whether its journal has never been written, so that every step is pending.
+    is_new: bool,
     /// Whether it reverses an earlier change.
     pub(super) is_reversal: bool,
     /// For a check, the entries that differ from the volume's without regard to their content.
     pub(super) differing: Vec<Vec<u8>>,
+    /// The received files that need no step, because the volume has them.
+    pub(super) unchanged: Vec<Vec<u8>>,
 }
 
 impl Volumes {
@@ -87,6 +91,7 @@ impl Volumes {
         let mut opened = self.open_change(volume, data, dir, dir_lock, purpose)?;
         opened.journal.change = Change { id, is_upload, ..change };
         opened.journal.covers_databases = true;
+        opened.is_new = true;
         Ok(opened)
     }
 
@@ -110,8 +115,10 @@ impl Volumes {
             journal: Journal::default(),
             outcome: Outcome::default(),
             databases: Databases::default(),
+            is_new: false,
             is_reversal: false,
             differing: Vec::new(),
+            unchanged: Vec::new(),
         })
     }
 
@@ -160,7 +167,7 @@ impl Volumes {
         }
         change.is_reversal = true;
         if change.journal.covers_databases {
-            change.find_databases(&[])?;
+            change.find_databases(&[], &[])?;
         }
         change.journal.change.time = time;
         Ok(change)
@@ -208,9 +215,10 @@ impl FileChange {
     /// Commits, but stops like a killed process after `limit` renames.
     pub(super) fn commit_steps(&mut self, limit: usize) -> Result<(), Failure> {
         let usage = Usage::read(&self.data)?;
+        let received = self.journal.files.len();
         self.add_newer_files(&usage)?;
         if self.purpose == Purpose::Check {
-            self.check(&usage)?;
+            self.check(&usage, received)?;
             if self.outcome.removed == 0 && self.differing.iter().all(|path| usage.is_mount_point(path)) {
                 self.outcome.difference = Difference::InContentAtMost;
             }
@@ -218,16 +226,17 @@ impl FileChange {
         }
         // A power failure must not leave a name with content that was never written.
         sync_file_system(&self.dir)?;
-        self.check(&usage)?;
+        self.check(&usage, received)?;
         if self.purpose == Purpose::Upload(Owners::FirstPod) {
             self.record_unowned()?;
         }
+        let is_new = std::mem::take(&mut self.is_new);
         self.journal.write(&self.dir)?;
         let installer = Installer { root: &self.root, slots: &self.slots, usage: &usage };
         let partial = |failure: Failure| format!("{failure}; other files may already have been written");
         self.journal.dirs.iter().try_for_each(|step| installer.begin_dir(step)).map_err(partial)?;
         for step in self.journal.files.iter().take(limit) {
-            if step.is_pending(&self.slots)? && !usage.is_mount_point(&step.path) {
+            if (is_new || step.is_pending(&self.slots)?) && !usage.is_mount_point(&step.path) {
                 installer.move_file(step).map_err(partial)?;
             }
         }
@@ -250,8 +259,9 @@ impl FileChange {
         Ok(find(&self.root, whole)?.is_none())
     }
 
-    /// Checks every pending step, and counts the files that it replaces or removes.
-    fn check(&mut self, usage: &Usage) -> Result<(), Failure> {
+    /// Checks every pending step, and counts the files that it replaces or removes. The first `received` steps are
+    /// those of the tree.
+    fn check(&mut self, usage: &Usage, received: usize) -> Result<(), Failure> {
         // After a rollback or a move to another disk, the files would go to data that no pod uses.
         let current = fs::metadata(self.volumes.path(&self.volume)?)?;
         let opened = self.root.handle(b"")?.metadata()?;
@@ -262,17 +272,19 @@ impl FileChange {
             check_dir(&self.root, &step.path)?;
         }
         let mut hidden = Affected::default();
-        for step in &self.journal.files {
-            if usage.is_mount_point(&step.path) {
-                if step.path == self.journal.change.path.as_bytes() {
-                    let path = display(&step.path);
-                    return Err(format!("a pod has another volume mounted on {path}: change that one").into());
-                }
-                hidden.add(&step.path);
-            } else if step.is_pending(&self.slots)? && check_file(&self.root, usage, &step.path)? {
-                // A check stages nothing, but the files that it has received have the first slots.
-                let is_checked_file =
-                    self.purpose == Purpose::Check && step.slot < self.outcome.totals.files as usize;
+        let paths = self.journal.files.iter().map(|step| &step.path).chain(&self.unchanged);
+        for path in paths.filter(|path| usage.is_mount_point(path)) {
+            if path == self.journal.change.path.as_bytes() {
+                let path = display(path);
+                return Err(format!("a pod has another volume mounted on {path}: change that one").into());
+            }
+            hidden.add(path);
+        }
+        for step in self.journal.files.iter().filter(|step| !usage.is_mount_point(&step.path)) {
+            let is_pending = self.is_new || step.is_pending(&self.slots)?;
+            if is_pending && check_file(&self.root, usage, &step.path)? {
+                // A check stages nothing.
+                let is_checked_file = self.purpose == Purpose::Check && step.slot < received;
                 if step.inode.is_some() || is_checked_file {
                     self.outcome.replaced += 1;
                 } else {

@@ -5,13 +5,16 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
+use std::os::fd::AsFd;
 
+use fs_tree::Target;
+use fs_tree::entry::parent;
 use node_rpc::files::node::{Extent, Selection};
-use node_rpc::files::{Failure, Kind, display};
+use node_rpc::files::{Failure, Kind, display, join};
 use storage_plan::file_access::databases::{Databases, FileType};
 
 use super::changes::{change_parents, lock};
-use super::entries::find;
+use super::entries::{find, open_dir};
 use super::journal::{DirStep, FileStep, Journal, inode_in};
 use super::usage::Usage;
 use super::{FileChange, Purpose, read_plain};
@@ -22,16 +25,24 @@ use crate::{VolumeError, Volumes};
 pub(super) const EXCLUSIVE: &str = "exclusive";
 /// The number of databases that an outcome names.
 const MAX_NAMED: usize = 10;
+/// The number of names in a directory that may be listed for each entry that a change has in it.
+const LISTED_PER_ENTRY: usize = 3;
 
 impl FileChange {
-    /// Finds the databases in which the steps replace a file. `links` has the symbolic links that they restore.
-    pub(super) fn find_databases(&mut self, links: &[Vec<u8>]) -> Result<(), Failure> {
+    /// Finds the databases that have a file among the steps or in `unchanged`. `links` has the restored symbolic links.
+    pub(super) fn find_databases(&mut self, unchanged: &[&[u8]], links: &[Vec<u8>]) -> Result<(), Failure> {
         let dirs = self.journal.dirs.iter().map(|step| (&step.path[..], FileType::Directory));
-        let files = || self.journal.files.iter().map(|step| &step.path[..]);
+        let files = || self.journal.files.iter().map(|step| &step.path[..]).chain(unchanged.iter().copied());
         let types: HashMap<&[u8], FileType> =
             dirs.chain(files().map(|path| (path, FileType::File))).collect();
         let sent = |path: &[u8]| types.get(path).copied();
-        let live = |path: &[u8]| Some(FileType::new(find(&self.root, path).ok()??.1.is_dir()));
+        let others = list_others(&self.root, &types);
+        let live = |path: &[u8]| {
+            if parent(path).and_then(|dir| others.get(dir)).is_some_and(|paths| !paths.contains(path)) {
+                return None;
+            }
+            Some(FileType::new(find(&self.root, path).ok()??.1.is_dir()))
+        };
         let existing = |path: &[u8]| sent(path).or_else(|| live(path));
         let mut databases = Databases::find(types.keys().copied(), &existing);
         databases.retain_with(files());
@@ -98,6 +109,22 @@ impl FileChange {
         File::create(&path).map_err(VolumeError::io("create", &path))?;
         sync_file_system(&self.dir)
     }
+}
+
+/// Returns the paths in the volume that a tree lacks, by directory. One listing replaces several lookups for each file.
+/// It leaves out the directories that cannot be read, or of which the tree has only a small part.
+fn list_others<'t>(root: &Target, tree: &HashMap<&'t [u8], FileType>) -> HashMap<&'t [u8], HashSet<Vec<u8>>> {
+    let mut counts: HashMap<&[u8], usize> = HashMap::new();
+    for dir in tree.keys().copied().filter_map(parent) {
+        *counts.entry(dir).or_default() += 1;
+    }
+    let list = |dir: &[u8], limit: usize| {
+        let Some((handle, _)) = find(root, dir).ok()? else { return Some(HashSet::new()) };
+        let names = crate::tree::names(open_dir(&handle).ok()?.as_fd(), limit).ok()?;
+        let paths = names.iter().map(|name| join(dir, name.as_bytes()));
+        (names.len() < limit).then(|| paths.filter(|path| !tree.contains_key(&path[..])).collect())
+    };
+    counts.into_iter().filter_map(|(dir, count)| Some((dir, list(dir, count * LISTED_PER_ENTRY)?))).collect()
 }
 
 fn check_link(databases: &Databases, link: &[u8]) -> Result<(), Failure> {

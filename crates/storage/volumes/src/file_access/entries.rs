@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use fs_tree::entry::{EntryKind, Meta};
 use fs_tree::{Target, Xattrs};
 use node_rpc::files::{Entry, Failure, Kind, display};
+use rustix::fs::{Timespec, Timestamps, UTIME_OMIT, futimens};
 
 use crate::tree;
 
@@ -122,6 +123,13 @@ pub(super) fn to_meta(entry: &Entry) -> Meta {
             .filter_map(|(name, value)| Some((CString::new(&**name).ok()?, value.clone())))
             .collect(),
     }
+}
+
+/// Sets the modification time of an open file or directory.
+pub(super) fn set_time(file: &File, entry: &Entry) -> io::Result<()> {
+    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
+    let last_modification = Timespec { tv_sec: entry.modified.0, tv_nsec: entry.modified.1 };
+    Ok(futimens(file, &Timestamps { last_access, last_modification })?)
 }
 
 /// Collects the entries to which one warning applies.

@@ -7,10 +7,10 @@ use std::os::unix::fs::{PermissionsExt, fchown};
 use fs_tree::entry::{EntryKind, parent};
 use fs_tree::{Target, set_metadata};
 use node_rpc::files::{Entry, Failure};
-use rustix::fs::{AtFlags, RenameFlags, Timespec, Timestamps, UTIME_OMIT, futimens, renameat_with, unlinkat};
+use rustix::fs::{AtFlags, RenameFlags, renameat_with, unlinkat};
 use rustix::io::Errno;
 
-use super::entries::{failed, find, is_gone, open_dir, to_meta};
+use super::entries::{failed, find, is_gone, open_dir, set_time, to_meta};
 use super::journal::{DirStep, FileStep, slot_name};
 use super::usage::Usage;
 
@@ -54,7 +54,7 @@ impl Installer<'_> {
         match (&step.before, &step.after) {
             (None, Some(after)) => {
                 let Some((handle, _)) = find(self.root, &step.path)? else { return Ok(()) };
-                set_time(&handle, after).map_err(failed("write", &step.path))
+                open_dir(&handle).and_then(|dir| set_time(&dir, after)).map_err(failed("write", &step.path))
             }
             // A pod could no longer create files in a removed directory that it has mounted.
             (Some(_), None)
@@ -122,10 +122,4 @@ fn set_permissions(handle: &File, entry: &Entry) -> io::Result<()> {
     let dir = open_dir(handle)?;
     fchown(&dir, Some(entry.user), Some(entry.group))?;
     dir.set_permissions(std::fs::Permissions::from_mode(to_meta(entry).mode))
-}
-
-fn set_time(handle: &File, entry: &Entry) -> io::Result<()> {
-    let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
-    let last_modification = Timespec { tv_sec: entry.modified.0, tv_nsec: entry.modified.1 };
-    Ok(futimens(open_dir(handle)?, &Timestamps { last_access, last_modification })?)
 }

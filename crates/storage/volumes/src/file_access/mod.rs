@@ -1,6 +1,6 @@
 //! Reads single files of volumes and their copies, and writes them into a volume that pods may be using.
 //!
-//! A write is first staged in a directory beside the volume's data, which no pod can reach. Each file is then
+//! The files that differ are first staged in a directory beside the volume's data, which no pod can reach. Each is then
 //! exchanged with the one in its place, so that directory ends up with the replaced files, and a journal of inode
 //! numbers tells which renames have happened.
 //!

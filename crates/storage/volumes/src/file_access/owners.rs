@@ -38,13 +38,13 @@ pub(super) fn set_owner(owners: Owners, root: &Target, entry: &mut Entry) -> Res
 }
 
 impl FileChange {
-    /// Records the entries that the change creates, for the volume's first pod.
+    /// Records the uploaded entries, except existing directories, for the volume's first pod.
     pub(super) fn record_unowned(&self) -> Result<(), VolumeError> {
         let dirs = self.journal.dirs.iter().filter(|step| step.after.is_some());
         let dirs = dirs.filter(|step| step.before.is_none() || self.databases.of(&step.path).is_some());
         let files = self.journal.files.iter().filter(|step| step.inode.is_some());
         let mut list = Vec::new();
-        for path in dirs.map(|step| &step.path).chain(files.map(|step| &step.path)) {
+        for path in dirs.map(|step| &step.path).chain(files.map(|step| &step.path)).chain(&self.unchanged) {
             list.extend(path.iter().chain(&[0]));
         }
         let path = self.dir.with_file_name(UNOWNED);

@@ -1,25 +1,26 @@
 //! Receives a tree into the slots of a change. The sender is not trusted.
 
-use std::collections::HashMap;
-use std::fs::File;
+mod slots;
+mod unchanged;
 
+use std::collections::{HashMap, HashSet};
+
+use fs_tree::Target;
 use fs_tree::entry::{EntryKind, parent, split_time};
-use fs_tree::{set_metadata, write_sparse};
 use node_rpc::files::node::Source;
-use node_rpc::files::{Change, Entry, Failure, Kind, Message, ancestors, below, display, is_normal};
+use node_rpc::files::reuse::{Digest, Query};
+use node_rpc::files::{Change, Entry, Failure, Kind, Message, ancestors, below, display, is_normal, join};
 use storage_plan::file_access::databases::companions;
 use storage_plan::file_access::owner::Owners;
 
 use super::FileChange;
-use super::compare::differs_in_metadata;
-use super::entries::{Affected, Budget, SETGID, SETUID, describe, failed, find, to_meta};
-use super::journal::{DirStep, FileStep, inode_in, slot_name};
+use super::compare::find_alike;
+use super::entries::{Affected, Budget, SETGID, SETUID, describe, find};
+use super::journal::DirStep;
 use super::owners::set_owner;
-use crate::{Backing, Volumes, quota};
-
-/// The free space is checked after this many bytes. Each entry counts as one block.
-const SPACE_CHECK_BYTES: u64 = 4 << 20;
-const BLOCK_BYTES: u64 = 4096;
+use crate::{Backing, Volumes};
+use slots::{BLOCK_BYTES, SPACE_CHECK_BYTES};
+use unchanged::Unchanged;
 
 /// The reason for writing files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,8 +36,9 @@ pub enum Purpose {
 /// What has been received under a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Seen {
-    Directory,
+    Directory { is_new: bool },
     File { slot: usize },
+    Unchanged { index: usize },
     Other,
 }
 
@@ -50,6 +52,10 @@ struct Receiver<'a> {
     /// The files beside the path that the tree may have too.
     companions: Vec<String>,
     seen: HashMap<Vec<u8>, Seen>,
+    /// The files that have no slot.
+    unchanged: Vec<Unchanged>,
+    /// The inodes of those that have several names in the volume.
+    linked_inodes: HashSet<u64>,
     /// The uploaded directories that exist, with the indexes of their steps.
     existing_dirs: Vec<(usize, Entry)>,
     /// The symbolic links of a copy.
@@ -62,7 +68,7 @@ struct Receiver<'a> {
 
 impl Volumes {
     /// Receives the tree for the normal path of `change`, up to its `Done`. The volume's files stay as they are until
-    /// [`FileChange::commit`]. The change gets a random ID unless it has one.
+    /// [`FileChange::commit`], and only those that differ need space. The change gets a random ID unless it has one.
     ///
     /// # Errors
     ///
@@ -88,6 +94,8 @@ impl Volumes {
             path: path.as_bytes(),
             companions: companions(&path),
             seen: HashMap::new(),
+            unchanged: Vec::new(),
+            linked_inodes: HashSet::new(),
             existing_dirs: Vec::new(),
             links: Vec::new(),
             budget: Budget::default(),
@@ -106,17 +114,38 @@ impl Volumes {
                 _ => return Err(unexpected(receiver.path)),
             }
         }
-        receiver.check_quota()?;
         receiver.find_databases()?;
+        receiver.stage_dependent_files()?;
+        receiver.check_quota()?;
         let special = receiver.special.warning("devices, FIFOs and sockets are not copied");
         let privileged = receiver.privileged.warning("setuid and setgid bits are not copied");
         change.outcome.warnings.extend(special.into_iter().chain(privileged));
         Ok(change)
     }
+
+    /// Returns the digests that an upload to `path` requests.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume is missing.
+    pub fn answer_query(
+        &self,
+        volume: &str,
+        path: &str,
+        query: &Query,
+    ) -> Result<Vec<Option<Digest>>, Failure> {
+        let root = Target::open(&self.path(volume)?)?;
+        Ok(query.answer(|relative| root.open_to_read(&join(path.as_bytes(), relative)).ok()))
+    }
 }
 
 pub(super) fn unexpected(path: &[u8]) -> Failure {
     format!("the sender's list of files is malformed at {}", display(path)).into()
+}
+
+fn changed_meanwhile(path: &[u8]) -> Failure {
+    format!("{} changed in the volume while it was compared: try again, or stop the pod first", display(path))
+        .into()
 }
 
 impl Receiver<'_> {
@@ -137,7 +166,8 @@ impl Receiver<'_> {
     }
 
     fn find_databases(&mut self) -> Result<(), Failure> {
-        self.change.find_databases(&self.links)?;
+        let unchanged = Vec::from_iter(self.unchanged.iter().flat_map(Unchanged::paths));
+        self.change.find_databases(&unchanged, &self.links)?;
         // PostgreSQL does not start in a directory that has another owner, or that others can read.
         for (index, entry) in std::mem::take(&mut self.existing_dirs) {
             if self.change.databases.of(&entry.path).is_some() {
@@ -151,35 +181,36 @@ impl Receiver<'_> {
         self.check_position(&entry)?;
         self.inspect(&mut entry)?;
         self.budget.charge(&entry)?;
-        self.check_space(BLOCK_BYTES)?;
-        let slot = self.change.journal.files.len();
-        let kind = match &entry.kind {
-            Kind::Directory => return self.add_dir(entry),
-            Kind::Special => {
-                self.special.add(&entry.path);
-                self.seen.insert(entry.path, Seen::Other);
-                return Ok(());
-            }
-            Kind::File(size) => EntryKind::File(*size),
-            Kind::Symlink(target) => EntryKind::Symlink(target.clone()),
-            Kind::HardLink(first) => match self.seen.get(first) {
-                Some(Seen::File { slot }) => EntryKind::HardLink(slot_name(*slot)),
-                _ => return Err(unexpected(&entry.path)),
-            },
-        };
-        let is_file = matches!(kind, EntryKind::File(_));
-        if is_file && entry.mode & (SETUID | SETGID) != 0 {
+        if matches!(entry.kind, Kind::File(_)) && entry.mode & (SETUID | SETGID) != 0 {
             self.privileged.add(&entry.path);
         }
-        let mut inode = None;
-        if self.change.purpose != Purpose::Check {
-            self.write_slot(slot, &entry, &kind, source)?;
-            inode = inode_in(&self.change.slots, slot)?;
+        if entry.kind != Kind::Special {
+            self.change.outcome.totals.add(&entry);
         }
-        self.change.outcome.totals.add(&entry);
-        self.seen.insert(entry.path.clone(), if is_file { Seen::File { slot } } else { Seen::Other });
-        self.change.journal.files.push(FileStep { path: entry.path, slot, inode });
+        let path = entry.path.clone();
+        let seen = match entry.kind.clone() {
+            Kind::Directory => return self.add_dir(entry),
+            Kind::Special => {
+                self.special.add(&path);
+                Seen::Other
+            }
+            Kind::File(size) if self.change.purpose == Purpose::Check => {
+                self.add_without_content(entry, &EntryKind::File(size))?
+            }
+            Kind::File(size) => self.add_file(entry, size, source)?,
+            Kind::Symlink(target) => self.add_without_content(entry, &EntryKind::Symlink(target))?,
+            Kind::HardLink(first) => {
+                self.add_hard_link(&entry, &first)?;
+                Seen::Other
+            }
+        };
+        self.seen.insert(path, seen);
         Ok(())
+    }
+
+    /// Returns whether the volume lacked the directory of an entry.
+    fn is_in_new_dir(&self, entry: &Entry) -> bool {
+        parent(&entry.path).is_some_and(|dir| self.seen.get(dir) == Some(&Seen::Directory { is_new: true }))
     }
 
     /// Sets the owner of an uploaded entry, and notes what the checks need to know of a restored one.
@@ -191,8 +222,12 @@ impl Receiver<'_> {
             self.links.push(entry.path.clone());
         }
         let is_leading = entry.kind == Kind::Directory && below(self.path, &entry.path).is_none();
-        let is_compared = self.change.purpose == Purpose::Check && !is_leading && entry.kind != Kind::Special;
-        if is_compared && differs_in_metadata(&self.change.root, entry)? {
+        // `add_without_content` compares the other kinds.
+        let is_compared = matches!(entry.kind, Kind::Directory | Kind::HardLink(_)) && !is_leading;
+        if self.change.purpose == Purpose::Check
+            && is_compared
+            && find_alike(&self.change.root, entry)?.is_none()
+        {
             self.change.differing.push(entry.path.clone());
         }
         Ok(())
@@ -204,7 +239,8 @@ impl Receiver<'_> {
         let is_companion = !is_dir && self.companions.iter().any(|path| path.as_bytes() == entry.path);
         let is_leading = is_dir && below(&entry.path, self.path).is_some();
         let is_requested = below(self.path, &entry.path).is_some() || is_leading || is_companion;
-        let has_parent = parent(&entry.path).is_none_or(|dir| self.seen.get(dir) == Some(&Seen::Directory));
+        let has_parent =
+            parent(&entry.path).is_none_or(|dir| matches!(self.seen.get(dir), Some(Seen::Directory { .. })));
         let is_valid_time = (0..1_000_000_000).contains(&entry.modified.1);
         if !is_normal(&entry.path)
             || !is_requested
@@ -236,82 +272,11 @@ impl Receiver<'_> {
             }
             _ => entry,
         };
-        self.seen.insert(path.clone(), Seen::Directory);
+        if before.is_none() {
+            self.check_space(BLOCK_BYTES)?;
+        }
+        self.seen.insert(path.clone(), Seen::Directory { is_new: before.is_none() });
         self.change.journal.dirs.push(DirStep { path, before, after: Some(after) });
-        Ok(())
-    }
-
-    fn write_slot(
-        &mut self,
-        slot: usize,
-        entry: &Entry,
-        kind: &EntryKind,
-        source: Source<'_>,
-    ) -> Result<(), Failure> {
-        let name = slot_name(slot);
-        let file = self.change.slots.create(&name, kind).map_err(failed("write", &entry.path))?;
-        if let (Some(file), EntryKind::File(size)) = (&file, kind) {
-            self.write_content(file, *size, &entry.path, source)?;
-        }
-        if matches!(kind, EntryKind::HardLink(_)) {
-            return Ok(());
-        }
-        let mut meta = to_meta(entry);
-        if file.is_none() {
-            // Linux allows none of the written attributes on a symbolic link.
-            meta.attributes.clear();
-        }
-        let written = self.change.slots.handle(&name).and_then(|handle| set_metadata(&handle, &meta));
-        written.map_err(failed("write", &entry.path))
-    }
-
-    fn write_content(
-        &mut self,
-        file: &File,
-        size: u64,
-        path: &[u8],
-        source: Source<'_>,
-    ) -> Result<(), Failure> {
-        let mut offset = 0;
-        while offset < size {
-            offset += match source()? {
-                Message::Hole(length) if length <= size - offset => length,
-                Message::Data(data) if data.len() as u64 <= size - offset => {
-                    self.check_space(data.len() as u64)?;
-                    write_sparse(file, &data, offset, 0).map_err(failed("write", path))?;
-                    data.len() as u64
-                }
-                Message::Done(Err(failure)) => return Err(failure),
-                _ => return Err(unexpected(path)),
-            };
-        }
-        Ok(())
-    }
-
-    /// Keeps the staged files from filling the disk, which the store and other volumes may share.
-    fn check_space(&mut self, bytes: u64) -> Result<(), Failure> {
-        self.unchecked_bytes += bytes;
-        let Some(disk) = &self.disk else { return Ok(()) };
-        if self.unchecked_bytes < SPACE_CHECK_BYTES {
-            return Ok(());
-        }
-        self.unchecked_bytes = 0;
-        if disk.space()?.available < disk.headroom()? + SPACE_CHECK_BYTES {
-            return Err("the node's disk is almost full: free some space, or copy fewer files"
-                .to_owned()
-                .into());
-        }
-        self.check_quota()
-    }
-
-    /// ext4 does not apply a quota to a process with `CAP_SYS_RESOURCE`, such as this one.
-    fn check_quota(&self) -> Result<(), Failure> {
-        let Some(limit) = self.quota else { return Ok(()) };
-        if quota::usage(&self.change.data).is_some_and(|used| used.bytes > limit) {
-            return Err("the files do not fit beside those that it has: run `stead volume resize`"
-                .to_owned()
-                .into());
-        }
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
 mod databases;
+mod unchanged;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
