@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_rpc::files::node::{Action, CopyKind, Owner, Request, Selection};
-use node_rpc::files::{self, Change, Failure, Message, Outcome, Totals};
+use node_rpc::files::{self, BATCH_BYTES, Change, Failure, Message, Outbox, Outcome, Totals};
 use plan_core::Key;
 use plan_core::holds::{held_by, holder};
 use plan_core::objects::{name, namespace};
@@ -72,27 +72,28 @@ impl Storage {
 ///
 /// Fails if the stream is closed early.
 pub async fn serve(machine: Arc<dyn Machine>, users: &dyn Users, stream: ServiceStream) -> io::Result<()> {
-    let mut stream = BufReader::new(stream);
+    let mut stream = BufReader::with_capacity(BATCH_BYTES, stream);
     let request: Request = node_rpc::receive(&mut stream).await?;
     let owners = owners(users, &request.options.owner).await;
     let cancel = CancellationToken::new();
     let _cancel_on_drop = cancel.clone().drop_guard();
     let runtime = Handle::current();
-    let (result, mut stream) = blocking(move || {
+    let (result, mut stream, mut outbox) = blocking(move || {
         let storage = machine.storage();
         let mut session = Session {
             machine: &machine,
             storage,
             request: &request,
             stream,
+            outbox: Outbox::default(),
             runtime,
             cancel,
             checked: Instant::now(),
         };
-        (owners.and_then(|owners| session.run(owners)), session.stream)
+        (owners.and_then(|owners| session.run(owners)), session.stream, session.outbox)
     })
     .await;
-    files::send(&mut stream, &Message::Done(result)).await?;
+    outbox.send(&mut stream, &Message::Done(result)).await?;
     // Closing with unread files could reset the stream before the leader has read the result.
     tokio::io::copy_buf(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }
@@ -115,6 +116,7 @@ struct Session<'a> {
     storage: &'a Storage,
     request: &'a Request,
     stream: BufReader<ServiceStream>,
+    outbox: Outbox,
     runtime: Handle,
     cancel: CancellationToken,
     /// The last time at which the volume was found available.
@@ -153,8 +155,10 @@ impl Session<'_> {
         let id = id.unwrap_or_default();
         let change = Change { id, path: path.clone(), time, copy: options.copy.clone(), ..Change::default() };
         let storage = self.storage;
-        self.send(&Message::Start(Totals::default()))?;
-        let change = storage.volumes.stage_files(volume, change, purpose, &mut || self.receive())?;
+        let accepts_queries = matches!(purpose, Purpose::Upload(_));
+        self.send(&Message::Start(Totals { accepts_queries, ..Totals::default() }))?;
+        let change =
+            storage.volumes.stage_files(volume, change, purpose, &mut || self.receive_after_queries())?;
         self.commit(change)
     }
 
@@ -221,8 +225,18 @@ impl Session<'_> {
 
     fn send(&mut self, message: &Message) -> io::Result<()> {
         self.check_periodically()?;
-        let sent = self.cancel.run_until_cancelled(files::send(&mut self.stream, message));
+        let sent = self.cancel.run_until_cancelled(self.outbox.send(&mut self.stream, message));
         self.runtime.block_on(sent).unwrap_or_else(|| Err(io::ErrorKind::ConnectionAborted.into()))
+    }
+
+    /// Responds to queries, and returns the next other message.
+    fn receive_after_queries(&mut self) -> io::Result<Message> {
+        loop {
+            let message = self.receive()?;
+            let Message::Query(query) = &message else { return Ok(message) };
+            let digests = self.storage.volumes.answer_query(&self.request.volume, &self.request.path, query);
+            self.send(&Message::Digests(digests.map_err(io::Error::other)?))?;
+        }
     }
 
     fn receive(&mut self) -> io::Result<Message> {

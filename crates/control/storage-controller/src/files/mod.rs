@@ -3,6 +3,7 @@
 //! No object records a request. A node changes a volume only once it has received the whole tree, and keeps its own
 //! journal from then on, so a request that is cut off is simply repeated.
 
+mod omit;
 mod relay;
 mod source;
 
@@ -80,10 +81,15 @@ impl Session<'_> {
         let now = self.cx.now().as_millisecond();
         match self.request.operation {
             Operation::List => {
-                relay::download(self.open_reader(Extent::Listing).await?, client, path, false).await
+                let mut reader = self.open_reader(Extent::Listing).await?;
+                reader.start().await?;
+                relay::download(reader, client, path, false).await
             }
             Operation::Download => {
-                relay::download(self.open_reader(Extent::Tree).await?, client, path, true).await
+                let mut reader = self.open_reader(Extent::Tree).await?;
+                let totals = reader.start().await?;
+                client.send(&Message::Start(totals)).await?;
+                relay::download(reader, client, path, self.request.accepts_queries).await
             }
             Operation::Upload => {
                 let volume = self.provision().await?;

@@ -3,11 +3,15 @@
 use std::io;
 use std::time::Duration;
 
-use node_rpc::files::{self, Entry, Failure, Kind, Message, Outcome, Totals, below, join};
+use node_rpc::files::{
+    self, BATCH_BYTES, Entry, Failure, Kind, Message, Outbox, Outcome, Totals, below, join,
+};
 use tokio::io::{AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tunnel::service::ServiceStream;
+
+use super::omit::Pending;
 
 /// The time after which a client that neither sends nor reads is disconnected. It keeps a volume open.
 const CLIENT_TIMEOUT: Duration = Duration::from_mins(5);
@@ -20,26 +24,43 @@ fn unexpected() -> Failure {
 }
 
 /// The upgraded connection of a client.
-pub(super) struct Client(BufReader<ServiceStream>);
+pub(super) struct Client {
+    stream: BufReader<ServiceStream>,
+    outbox: Outbox,
+}
 
 impl Client {
     pub(super) fn new(stream: ServiceStream) -> Self {
-        Self(BufReader::new(stream))
+        Self { stream: BufReader::with_capacity(BATCH_BYTES, stream), outbox: Outbox::default() }
     }
 
     pub(super) async fn send(&mut self, message: &Message) -> io::Result<()> {
-        timeout(CLIENT_TIMEOUT, files::send(&mut self.0, message)).await?
+        timeout(CLIENT_TIMEOUT, self.outbox.send(&mut self.stream, message)).await?
     }
 
     async fn receive(&mut self) -> io::Result<Message> {
-        timeout(CLIENT_TIMEOUT, files::receive(&mut self.0)).await?
+        timeout(CLIENT_TIMEOUT, files::receive(&mut self.stream)).await?
+    }
+
+    /// Requests the digests for the pending messages, and sends those without the content that the client has.
+    async fn send_pending(&mut self, pending: &mut Pending) -> Result<(), Failure> {
+        let mut digests = Vec::new();
+        if let Some(query) = pending.take_query() {
+            self.send(&Message::Query(query)).await?;
+            let Message::Digests(received) = self.receive().await? else { return Err(unexpected()) };
+            digests = received;
+        }
+        for message in pending.drain(digests) {
+            self.send(&message).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn finish(mut self, result: Result<Outcome, Failure>) -> io::Result<()> {
         self.send(&Message::Done(result)).await?;
         // Closing with unread data would reset the connection before the client has read the result.
-        timeout(LINGER_TIMEOUT, tokio::io::copy_buf(&mut self.0, &mut tokio::io::sink())).await??;
-        timeout(LINGER_TIMEOUT, self.0.shutdown()).await?
+        timeout(LINGER_TIMEOUT, tokio::io::copy_buf(&mut self.stream, &mut tokio::io::sink())).await??;
+        timeout(LINGER_TIMEOUT, self.stream.shutdown()).await?
     }
 }
 
@@ -77,15 +98,15 @@ pub(super) struct NodeStream {
 impl NodeStream {
     pub(super) fn new(node: String, stream: ServiceStream) -> Self {
         let (from, to) = tokio::io::split(stream);
-        Self { from: FromNode { node, stream: BufReader::new(from) }, to }
+        Self { from: FromNode { node, stream: BufReader::with_capacity(BATCH_BYTES, from) }, to }
     }
 
     pub(super) async fn result(mut self) -> Result<Outcome, Failure> {
         self.from.result().await
     }
 
-    async fn wait_for_start(&mut self) -> Result<(), Failure> {
-        if matches!(self.from.receive().await?, Message::Start(_)) { Ok(()) } else { Err(unexpected()) }
+    async fn wait_for_start(&mut self) -> Result<Totals, Failure> {
+        if let Message::Start(start) = self.from.receive().await? { Ok(start) } else { Err(unexpected()) }
     }
 }
 
@@ -121,21 +142,22 @@ fn map_paths(entry: &mut Entry, map: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Optio
     Some(())
 }
 
-/// Sends a tree to the client, with paths relative to `path`.
+/// Sends a tree whose size has been received to the client, with paths relative to `path`.
 pub(super) async fn download(
     mut reader: Reader,
     client: &mut Client,
     path: &str,
-    sends_start: bool,
+    accepts_queries: bool,
 ) -> Result<Outcome, Failure> {
-    let totals = reader.start().await?;
-    if sends_start {
-        client.send(&Message::Start(totals)).await?;
-    }
+    let mut pending = Pending::default();
+    let mut is_first = true;
     loop {
         let mut message = reader.receive().await?;
         match &mut message {
-            Message::Done(result) => return result.clone(),
+            Message::Done(result) => {
+                client.send_pending(&mut pending).await?;
+                return result.clone();
+            }
             Message::Entry(entry) => {
                 let is_selected =
                     map_paths(entry, |full| below(path.as_bytes(), full).map(<[u8]>::to_vec)).is_some();
@@ -145,7 +167,15 @@ pub(super) async fn download(
             }
             _ => {}
         }
-        client.send(&message).await?;
+        if !accepts_queries {
+            client.send(&message).await?;
+            continue;
+        }
+        pending.push(message);
+        // The client needs the first entry to know where its own files are.
+        if std::mem::take(&mut is_first) || pending.is_full() {
+            client.send_pending(&mut pending).await?;
+        }
     }
 }
 
@@ -155,18 +185,26 @@ pub(super) async fn upload(
     mut node: NodeStream,
     path: &str,
 ) -> Result<Outcome, Failure> {
-    node.wait_for_start().await?;
-    client.send(&Message::Start(Totals::default())).await?;
+    let start = node.wait_for_start().await?;
+    client.send(&Message::Start(start)).await?;
+    let mut outbox = Outbox::default();
+    let mut message = client.receive().await?;
+    while matches!(message, Message::Query(_)) {
+        outbox.send(&mut node.to, &message).await?;
+        let digests @ Message::Digests(_) = node.from.receive().await? else { return Err(unexpected()) };
+        client.send(&digests).await?;
+        message = client.receive().await?;
+    }
     let forward = async {
         loop {
-            let mut message = client.receive().await?;
             if let Message::Entry(entry) = &mut message {
                 map_paths(entry, |relative| Some(join(path.as_bytes(), relative)));
             }
-            files::send(&mut node.to, &message).await?;
+            outbox.send(&mut node.to, &message).await?;
             if matches!(message, Message::Done(_)) {
                 return Ok(Vec::new());
             }
+            message = client.receive().await?;
         }
     };
     until_result(&mut node.from, forward).await
@@ -180,6 +218,7 @@ pub(super) async fn restore(
 ) -> Result<Outcome, Failure> {
     node.wait_for_start().await?;
     let forward = async {
+        let mut outbox = Outbox::default();
         let mut done = Totals::default();
         let mut reported = Instant::now();
         loop {
@@ -195,7 +234,7 @@ pub(super) async fn restore(
                 client.send(&Message::Progress(done)).await?;
                 reported = Instant::now();
             }
-            files::send(&mut node.to, &message).await?;
+            outbox.send(&mut node.to, &message).await?;
             if let Message::Done(result) = message {
                 return result.map(|outcome| outcome.warnings);
             }
