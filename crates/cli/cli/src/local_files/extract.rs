@@ -6,7 +6,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
@@ -104,6 +104,38 @@ impl Extractor {
         Ok(NewFile { content, attributes, entry })
     }
 
+    /// Opens the regular file that an entry would replace, if there is one that can be read.
+    pub(crate) fn open_existing(&self, path: &Path) -> Option<File> {
+        let open = |parent: &File, name: &OsStr| {
+            Ok(fs::openat(parent, name, OPEN_DIRECTORY | OFlags::NOFOLLOW, Mode::empty())?.into())
+        };
+        let (parent, name) = self.resolve_parent(path, open).ok()?;
+        // Opening a device may have effects.
+        replaceable_mode(&parent, &name).ok()??;
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        fs::openat(parent, name, flags, Mode::empty()).ok().map(File::from)
+    }
+
+    /// Like [`Extractor::open_existing`], but only a file that can be kept if it has the right content.
+    pub(crate) fn open_alike(&self, path: &Path, attributes: Attributes, size: u64) -> Option<File> {
+        let file = self.open_existing(path)?;
+        let own = file.metadata().ok()?;
+        let is_alike = (own.len(), own.nlink(), own.mode() & 0o7777)
+            == (size, 1, attributes.mode & FILE_MODE_MASK)
+            && (own.mtime(), own.mtime_nsec()) == attributes.modified
+            && [attributes.uid, rustix::process::geteuid().as_raw()].contains(&own.uid());
+        is_alike.then_some(file)
+    }
+
+    /// Leaves a file from [`Extractor::open_alike`] in place, and gives it its owner.
+    pub(crate) fn keep(&mut self, path: &Path, file: &File, attributes: Attributes) -> io::Result<()> {
+        if file.metadata().is_ok_and(|own| (own.uid(), own.gid()) == (attributes.uid, attributes.gid)) {
+            return Ok(());
+        }
+        let (uid, gid) = attributes.owner();
+        self.count_refusal(fs::fchown(file, uid, gid)).map_err(|error| self.describe(path, &error))
+    }
+
     /// Gives a complete file its attributes and its name.
     pub(crate) fn commit(&mut self, file: NewFile) -> io::Result<()> {
         let NewFile { content, attributes, entry } = file;
@@ -162,6 +194,14 @@ impl Extractor {
 
     /// Opens or creates the directory that contains `path`, and returns it with the entry's name.
     fn parent_of(&self, path: &Path) -> io::Result<(File, OsString)> {
+        self.resolve_parent(path, |parent, name| enter(parent, name, default_directory_mode()))
+    }
+
+    fn resolve_parent(
+        &self,
+        path: &Path,
+        open: impl Fn(&File, &OsStr) -> io::Result<File>,
+    ) -> io::Result<(File, OsString)> {
         let mut names = Vec::from_iter(self.name.as_deref());
         for component in path.components() {
             match component {
@@ -171,11 +211,11 @@ impl Extractor {
             }
         }
         let last = names.pop().ok_or(Errno::ISDIR)?;
-        let mut parent = self.base.try_clone()?;
+        let mut parent = None;
         for name in names {
-            parent = enter(&parent, name, default_directory_mode())?;
+            parent = Some(open(parent.as_ref().unwrap_or(&self.base), name)?);
         }
-        Ok((parent, last.to_owned()))
+        Ok((parent.map_or_else(|| self.base.try_clone(), Ok)?, last.to_owned()))
     }
 
     fn apply(&mut self, file: &File, attributes: Attributes, mask: u32) -> io::Result<()> {

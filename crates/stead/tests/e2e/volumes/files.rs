@@ -96,6 +96,7 @@ fn namespace_user_copies_and_restores_the_files_of_a_worker_from_a_laptop() {
 
     lists_and_downloads(&user, dir.path(), &site);
     restores_and_undoes(&user, &site);
+    repeats_copies(&user, dir.path());
     access_is_checked_and_audited(&server);
 
     server.run("uncordon a");
@@ -165,6 +166,19 @@ fn restores_and_undoes(user: &Stead, site: &str) {
     user.run("restore --undo --yes");
     assert_eq!(docs(), damaged);
     assert_eq!(pods(), running);
+}
+
+/// A second copy in either direction finds a change that has kept the size and the time.
+fn repeats_copies(user: &Stead, dir: &Path) {
+    let local = dir.display();
+    let upload = format!("volume cp '{local}/site/big' data-web-1:/");
+    let download = format!("volume cp data-web-1:/big '{local}/big'");
+    user.run(&upload);
+    assert!(!user.run(&upload).contains("replacing"));
+    local_shell(dir, "echo changed | dd of=site/big bs=1 seek=300000 conv=notrunc; touch -r big site/big");
+    assert_contains(&user.run(&upload), "replacing 1 file");
+    user.run(&download);
+    local_shell(dir, "cmp big site/big");
 }
 
 fn access_is_checked_and_audited(server: &Stead) {

@@ -78,10 +78,14 @@ async fn copy_from_volume(
     let command = format!("volume cp {} {}", quoted(&format!("{from}{contents}")), quoted(local));
     let copy = source.resolve(session, &from.claim, &command).await?;
     let mut progress = Progress::new(&session.err, format!("downloading {from}"));
-    let mut stream = stream::open(session, &from.request(session, Operation::Download, copy.clone())).await?;
+    let is_directory = Path::new(local).is_dir();
+    let inner = name.filter(|_| is_directory).map(|name| Path::new(local).join(name));
+    // A first download need not wait for the server's queries.
+    let accepts_queries = download::may_have_files(inner.as_deref().unwrap_or(Path::new(local)));
+    let request = Request { accepts_queries, ..from.request(session, Operation::Download, copy.clone()) };
+    let mut stream = stream::open(session, &request).await?;
     progress.total = stream::start(&mut stream).await?;
     let root = stream::next_entry(&mut stream).await?.ok_or_else(stream::unexpected)?;
-    let is_directory = Path::new(local).is_dir();
     let mut to = if is_directory { Path::new(local).canonicalize()? } else { local.into() };
     let mut shown = Path::new(local).to_owned();
     if let Some(name) = name
@@ -169,7 +173,9 @@ async fn copy_to_volume(
     }
     let request = Request { keep_owners, ..root.request(session, Operation::Upload, None) };
     let mut stream = stream::open(session, &request).await?;
-    stream::start(&mut stream).await?;
+    if stream::start(&mut stream).await?.accepts_queries {
+        tree.request_digests(&mut stream).await?;
+    }
     let outcome = tree.upload(stream, &mut progress).await?;
     drop(progress);
     print_upload(session, &to, &root, &outcome);

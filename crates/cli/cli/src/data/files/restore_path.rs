@@ -319,7 +319,7 @@ fn plan(locations: &[Location], steps: &[Step<'_>]) -> ChangePlan {
     for location in locations {
         let change = match steps.iter().find(|step| step.location == location) {
             Some(Step { preview, .. }) => format!(
-                "{}, replacing {}{}",
+                "{}, replacing {} and any others whose content differs{}",
                 format_totals(preview.totals),
                 format_files(preview.replaced),
                 format_set_aside(preview)

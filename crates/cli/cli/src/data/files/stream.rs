@@ -1,10 +1,12 @@
 //! Opens the stream of a request for files, and reads its messages.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Result, anyhow, bail};
 use apimachinery::size::format_bytes;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use node_rpc::files::{self, Entry, Failure, Message, Outcome, PROTOCOL, Request, Totals};
+use node_rpc::files::{self, BATCH_BYTES, Entry, Failure, Message, Outcome, PROTOCOL, Request, Totals};
 use stead_console::ProgressLine;
 use tokio::io::{AsyncRead, BufReader};
 
@@ -13,6 +15,9 @@ use crate::api::Url;
 use crate::data::operations::describe;
 use crate::error::Error;
 use crate::session::Session;
+
+/// The shortest time between two updates of a progress line.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) type Stream = BufReader<TokioIo<Upgraded>>;
 
@@ -29,7 +34,7 @@ pub(super) enum Part {
 
 /// Sends a request. Returns the server's error as it is.
 pub(super) async fn try_open(session: &Session, request: &Request) -> Result<Stream, Error> {
-    Ok(BufReader::new(session.api.upgrade(&Url::new(request.url()), PROTOCOL).await?))
+    Ok(BufReader::with_capacity(BATCH_BYTES, session.api.upgrade(&Url::new(request.url()), PROTOCOL).await?))
 }
 
 /// Sends a request.
@@ -75,7 +80,12 @@ pub(super) async fn next_entry(stream: &mut (impl AsyncRead + Unpin)) -> Result<
 
 /// Returns the next part of a file, and subtracts it from the `remaining` bytes.
 pub(super) async fn next_part(stream: &mut (impl AsyncRead + Unpin), remaining: &mut u64) -> Result<Part> {
-    let (length, part) = match next(stream).await? {
+    to_part(next(stream).await?, remaining)
+}
+
+/// Like [`next_part`], for a message that has been received.
+pub(super) fn to_part(message: Message, remaining: &mut u64) -> Result<Part> {
+    let (length, part) = match message {
         Message::Data(data) => (data.len() as u64, Part::Data(data)),
         Message::Hole(length) => (length, Part::Hole(length)),
         _ => bail!("the server sent an incomplete file: run the command again"),
@@ -141,6 +151,7 @@ pub(super) fn format_totals(totals: Totals) -> String {
 pub(super) struct Progress {
     line: ProgressLine,
     activity: String,
+    shown_at: Option<Instant>,
     pub(super) total: Totals,
     pub(super) done: Totals,
 }
@@ -149,7 +160,7 @@ impl Progress {
     pub(super) fn new(err: &stead_console::Out, activity: String) -> Self {
         let line = ProgressLine::new(err);
         line.show(&activity);
-        Self { line, activity, total: Totals::default(), done: Totals::default() }
+        Self { line, activity, shown_at: None, total: Totals::default(), done: Totals::default() }
     }
 
     pub(super) fn add_bytes(&mut self, count: u64) {
@@ -162,7 +173,11 @@ impl Progress {
         self.show();
     }
 
-    fn show(&self) {
+    fn show(&mut self) {
+        if self.shown_at.is_some_and(|time| time.elapsed() < PROGRESS_INTERVAL) {
+            return;
+        }
+        self.shown_at = Some(Instant::now());
         let Self { activity, total, done, .. } = self;
         self.line.show(&format!(
             "{activity}: {} of {}, {} of {}",

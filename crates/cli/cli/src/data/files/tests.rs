@@ -3,7 +3,8 @@ use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::Path;
 
 use anyhow::Result;
-use node_rpc::files::{self, Change, Entry, Kind, Message, Outcome};
+use node_rpc::files::reuse::{Query, Same};
+use node_rpc::files::{self, Change, Entry, Kind, MAX_DATA_BYTES, Message, Outcome};
 use plan_core::World;
 use plan_core::workload::Workload;
 use serde_json::{Value, json};
@@ -28,7 +29,8 @@ async fn extract(messages: &[Message], to: &Path) -> Result<Outcome> {
     for message in messages {
         files::send(&mut bytes, message).await.unwrap();
     }
-    download::extract(&mut &bytes[..], Entry { mode: 0o755, ..Entry::default() }, to, &mut progress()).await
+    let mut stream = tokio::io::join(&bytes[..], tokio::io::sink());
+    download::extract(&mut stream, Entry { mode: 0o755, ..Entry::default() }, to, &mut progress()).await
 }
 
 #[tokio::test]
@@ -61,6 +63,83 @@ async fn an_uploaded_tree_is_extracted_as_it_was() {
     assert_eq!(copy.modified().unwrap(), sparse.metadata().unwrap().modified().unwrap());
     assert_eq!(fs::read_link(to.join("link")).unwrap(), Path::new("sub"));
     assert!(!to.join("socket").exists());
+}
+
+#[tokio::test]
+async fn a_second_upload_sends_only_the_parts_that_differ() {
+    let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    for (dir, last) in [(&from, 1), (&to, 2)] {
+        fs::write(dir.path().join("same"), [1; 1000]).unwrap();
+        let large = dir.path().join("large");
+        fs::write(&large, [vec![1; MAX_DATA_BYTES + 499], vec![last]].concat()).unwrap();
+        fs::File::open(large).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    fs::write(from.path().join("new"), [1; 300]).unwrap();
+    let (mut client, mut server) = tokio::io::duplex(1024);
+    let serve = async {
+        let mut received = 0;
+        loop {
+            match stream::next(&mut server).await.unwrap() {
+                Message::Query(query) => {
+                    let open =
+                        |path: &[u8]| fs::File::open(to.path().join(str::from_utf8(path).unwrap())).ok();
+                    files::send(&mut server, &Message::Digests(query.answer(open))).await.unwrap();
+                }
+                Message::Data(data) => received += data.len(),
+                done @ Message::Done(_) => {
+                    files::send(&mut server, &done).await.unwrap();
+                    return received;
+                }
+                _ => {}
+            }
+        }
+    };
+    let upload = async {
+        let mut tree = upload::Tree::scan(from.path()).unwrap();
+        tree.request_digests(&mut client).await.unwrap();
+        tree.upload(client, &mut progress()).await.unwrap();
+    };
+    assert_eq!(tokio::join!(serve, upload).0, 500 + 300);
+}
+
+#[tokio::test]
+async fn a_download_uses_local_content_only_if_it_has_the_digest_and_is_not_behind_a_link() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("file");
+    fs::write(&path, [1; 500]).unwrap();
+    symlink("file", dir.path().join("link")).unwrap();
+    symlink(".", dir.path().join("dir")).unwrap();
+    let mut query = Query::default();
+    for name in ["file", "link", "dir/file", "missing/file"] {
+        query.add(name.as_bytes(), 0, 500);
+    }
+    let done = Message::Done(Ok(Outcome::default()));
+    let mut request = Vec::new();
+    for message in [Message::Query(query), done.clone()] {
+        files::send(&mut request, &message).await.unwrap();
+    }
+    let mut response = Vec::new();
+    let mut stream = tokio::io::join(&request[..], &mut response);
+    download::extract(&mut stream, Entry::default(), dir.path(), &mut progress()).await.unwrap();
+    let Message::Digests(digests) = files::receive(&mut &response[..]).await.unwrap() else { panic!() };
+    let [Some(digest), None, None, None] = digests[..] else { panic!("{digests:?}") };
+    assert!(!dir.path().join("missing").exists());
+
+    let same = Message::Same(Same::new(&[1; 500], digest).unwrap());
+    let messages = [entry("file", Kind::File(501)), same, Message::Data(vec![2]), done];
+    extract(&messages, dir.path()).await.unwrap();
+    assert_eq!(fs::read(&path).unwrap(), [&[1; 500][..], &[2]].concat());
+    let inode = fs::metadata(&path).unwrap().ino();
+    extract(&messages, dir.path()).await.unwrap();
+    assert_eq!(fs::metadata(&path).unwrap().ino(), inode, "the same file stays in place");
+    let mut other_end = messages.clone();
+    other_end[2] = Message::Data(vec![4]);
+    extract(&other_end, dir.path()).await.unwrap();
+    assert_eq!(fs::read(&path).unwrap(), [&[1; 500][..], &[4]].concat());
+    fs::write(&path, [3; 500]).unwrap();
+    let error = extract(&messages, dir.path()).await.unwrap_err();
+    assert!(error.to_string().contains("changed during the download"), "{error}");
+    assert_eq!(fs::read(&path).unwrap(), [3; 500]);
 }
 
 #[tokio::test]

@@ -3,13 +3,15 @@
 use std::collections::HashMap;
 use std::fs::{self, File, Metadata};
 use std::io::Read;
+use std::mem::take;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 
 use anyhow::{Context, Result, ensure};
-use node_rpc::files::{self, Entry, Kind, MAX_DATA_BYTES, Message, Outcome};
+use node_rpc::files::reuse::{Digest, Query, Same};
+use node_rpc::files::{self, Entry, Kind, MAX_DATA_BYTES, Message, Outbox, Outcome};
 use rustix::fs::{Mode, OFlags};
 use storage_plan::file_access::databases::{Databases, FileType};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -27,6 +29,14 @@ struct Item {
     /// The device and the inode.
     identity: (u64, u64),
     entry: Entry,
+    /// The offsets and digests of the parts that the volume's file has, in ascending order.
+    digests: Vec<(u64, Digest)>,
+}
+
+/// The sending half of the stream.
+struct Writer<W> {
+    stream: W,
+    outbox: Outbox,
 }
 
 impl Tree {
@@ -57,7 +67,7 @@ impl Tree {
                 }
                 Kind::File(metadata.len())
             };
-            items.push(Item { local, identity, entry: entry_of(path, kind, &metadata) });
+            items.push(Item::new(local, identity, entry_of(path, kind, &metadata)));
         }
         Ok(Self(items))
     }
@@ -72,9 +82,9 @@ impl Tree {
             let entry = entry_of(name.clone().into_bytes(), Kind::File(metadata.len()), &metadata);
             if items.is_empty() {
                 let entry = Entry { path: Vec::new(), kind: Kind::Directory, mode: 0o755, ..entry.clone() };
-                items.push(Item { local: PathBuf::new(), identity, entry });
+                items.push(Item::new(PathBuf::new(), identity, entry));
             }
-            items.push(Item { local: local.clone(), identity, entry });
+            items.push(Item::new(local.clone(), identity, entry));
         }
         Ok(Self(items))
     }
@@ -100,13 +110,50 @@ impl Tree {
         self.0.first().is_some_and(|root| root.entry.kind == Kind::Directory)
     }
 
+    /// Requests the digests of the files in the volume, so that the upload omits the parts which are the same.
+    pub(super) async fn request_digests(
+        &mut self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> Result<()> {
+        let mut query = Query::default();
+        // The item and the offset of each part of the query.
+        let mut parts = Vec::new();
+        for index in 0..self.0.len() {
+            let Kind::File(size) = self.0[index].entry.kind else { continue };
+            for offset in (0..size).step_by(MAX_DATA_BYTES) {
+                if query.add(&self.0[index].entry.path, offset, (size - offset).min(MAX_DATA_BYTES as u64)) {
+                    parts.push((index, offset));
+                }
+                if query.is_full() {
+                    self.send_query(stream, take(&mut query), take(&mut parts)).await?;
+                }
+            }
+        }
+        if parts.is_empty() { Ok(()) } else { self.send_query(stream, query, parts).await }
+    }
+
+    async fn send_query(
+        &mut self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        query: Query,
+        parts: Vec<(usize, u64)>,
+    ) -> Result<()> {
+        files::send(stream, &Message::Query(query)).await.map_err(|_| ConnectionLost)?;
+        let Message::Digests(digests) = stream::next(stream).await? else { return Err(stream::unexpected()) };
+        for ((index, offset), digest) in parts.into_iter().zip(digests) {
+            self.0[index].digests.extend(digest.map(|digest| (offset, digest)));
+        }
+        Ok(())
+    }
+
     /// Sends the tree, and returns the server's outcome. After a local error, the server discards what it has received.
     pub(super) async fn upload(
         &self,
         stream: impl AsyncRead + AsyncWrite,
         progress: &mut Progress,
     ) -> Result<Outcome> {
-        let (mut reader, mut writer) = tokio::io::split(stream);
+        let (mut reader, stream) = tokio::io::split(stream);
+        let mut writer = Writer { stream, outbox: Outbox::default() };
         // The server may refuse at any time, and then stops reading.
         let mut response = pin!(async {
             loop {
@@ -126,26 +173,45 @@ impl Tree {
         }
     }
 
-    async fn send(&self, writer: &mut (impl AsyncWrite + Unpin), progress: &mut Progress) -> Result<()> {
+    async fn send(
+        &self,
+        writer: &mut Writer<impl AsyncWrite + Unpin>,
+        progress: &mut Progress,
+    ) -> Result<()> {
         for item in &self.0 {
             progress.total.add(&item.entry);
         }
         for item in &self.0 {
             match item.entry.kind {
                 Kind::File(_) => item.send_file(writer, progress).await?,
-                _ => send(writer, &Message::Entry(item.entry.clone())).await?,
+                _ => writer.send(&Message::Entry(item.entry.clone())).await?,
             }
             if item.entry.kind != Kind::Directory {
                 progress.add_file();
             }
         }
         self.check_databases_unchanged()?;
-        send(writer, &Message::Done(Ok(Outcome::default()))).await
+        writer.send(&Message::Done(Ok(Outcome::default()))).await
     }
 }
 
 impl Item {
-    async fn send_file(&self, writer: &mut (impl AsyncWrite + Unpin), progress: &mut Progress) -> Result<()> {
+    fn new(local: PathBuf, identity: (u64, u64), entry: Entry) -> Self {
+        Self { local, identity, entry, digests: Vec::new() }
+    }
+
+    /// Returns the message for the content at `offset`.
+    fn to_message(&self, data: Vec<u8>, offset: u64) -> Message {
+        let index = self.digests.binary_search_by_key(&offset, |(offset, _)| *offset).ok();
+        let same = index.and_then(|index| Same::new(&data, self.digests[index].1));
+        same.map_or(Message::Data(data), Message::Same)
+    }
+
+    async fn send_file(
+        &self,
+        writer: &mut Writer<impl AsyncWrite + Unpin>,
+        progress: &mut Progress,
+    ) -> Result<()> {
         let context = || format!("cannot read {:?}", self.local);
         let changed =
             || format!("{:?} changed while it was copied: stop its writer, and copy again", self.local);
@@ -155,7 +221,7 @@ impl Item {
         // A container that swaps a directory for a link must not get another file of this machine into its volume.
         ensure!(identity_of(&metadata) == self.identity, changed());
         let entry = entry_of(self.entry.path.clone(), Kind::File(metadata.len()), &metadata);
-        send(writer, &Message::Entry(entry)).await?;
+        writer.send(&Message::Entry(entry)).await?;
         // Zeros that the file has allocated stay allocated: databases write them to reserve space.
         let is_sparse = metadata.blocks() * SECTOR_BYTES < metadata.len();
         let zeros = vec![0; if is_sparse { MAX_DATA_BYTES } else { 0 }];
@@ -165,8 +231,12 @@ impl Item {
             let mut data = Vec::with_capacity(usize::try_from(length)?);
             file.by_ref().take(length).read_to_end(&mut data).with_context(context)?;
             ensure!(data.len() as u64 == length, changed());
-            let message = if zeros.starts_with(&data) { Message::Hole(length) } else { Message::Data(data) };
-            send(writer, &message).await?;
+            let message = if zeros.starts_with(&data) {
+                Message::Hole(length)
+            } else {
+                self.to_message(data, metadata.len() - remaining)
+            };
+            writer.send(&message).await?;
             remaining -= length;
             progress.add_bytes(length);
         }
@@ -174,8 +244,10 @@ impl Item {
     }
 }
 
-async fn send(writer: &mut (impl AsyncWrite + Unpin), message: &Message) -> Result<()> {
-    Ok(files::send(writer, message).await.map_err(|_| ConnectionLost)?)
+impl<W: AsyncWrite + Unpin> Writer<W> {
+    async fn send(&mut self, message: &Message) -> Result<()> {
+        Ok(self.outbox.send(&mut self.stream, message).await.map_err(|_| ConnectionLost)?)
+    }
 }
 
 fn identity_of(metadata: &Metadata) -> (u64, u64) {
