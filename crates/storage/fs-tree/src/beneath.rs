@@ -7,11 +7,25 @@ use std::path::PathBuf;
 use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, openat, openat2};
 use rustix::io::{Errno, fcntl_dupfd_cloexec};
 
-/// Returns a handle of an entry of any type, which does not open it. The empty path is the root.
-pub(crate) fn handle(root: &File, path: &[u8], flags: OFlags) -> Result<File, Errno> {
+use crate::entry::PATH_MAX;
+
+/// Returns a handle of an entry of any type, which does not open it. The empty path is the root. A path may have any
+/// length.
+pub(crate) fn handle(root: &File, mut path: &[u8], flags: OFlags) -> Result<File, Errno> {
     if path.is_empty() {
         return Ok(fcntl_dupfd_cloexec(root, 0)?.into());
     }
+    let mut dir = None;
+    while path.len() >= PATH_MAX {
+        let end = path[..PATH_MAX].iter().rposition(|byte| *byte == b'/').ok_or(Errno::NAMETOOLONG)?;
+        dir = Some(resolve_part(dir.as_ref().unwrap_or(root), &path[..end], OFlags::DIRECTORY)?);
+        path = &path[end + 1..];
+    }
+    resolve_part(dir.as_ref().unwrap_or(root), path, flags)
+}
+
+/// Resolves a path that is short enough for one system call.
+fn resolve_part(root: &File, path: &[u8], flags: OFlags) -> Result<File, Errno> {
     let flags = flags | OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
     match openat2(root, path, flags, Mode::empty(), resolve) {
@@ -94,6 +108,27 @@ mod tests {
             let stat = |path: &[u8]| resolve(&root, path, OFlags::PATH | OFlags::NOFOLLOW)?.metadata();
             assert!(stat(b"a/b").unwrap().is_dir() && stat(b"link").unwrap().is_symlink());
             assert!(stat(b"link/b").is_err() && stat(b"a/../..").is_err() && stat(b"/").is_err());
+        }
+    }
+
+    #[test]
+    fn long_path_is_not_resolved_through_a_link() {
+        // The link is the last name of the first part, or one beside it.
+        for link_level in 15..=17 {
+            let dir = tempfile::tempdir().unwrap();
+            let root = File::open(dir.path()).unwrap();
+            let name = "n".repeat(255);
+            let path = |levels: usize| vec![name.as_str(); levels].join("/").into_bytes();
+            let open = |levels| handle(&root, &path(levels), OFlags::empty());
+            for level in 0..40 {
+                rustix::fs::mkdirat(open(level).unwrap(), &name, Mode::RWXU).unwrap();
+            }
+            assert!(open(40).unwrap().metadata().unwrap().is_dir());
+            let parent = open(link_level - 1).unwrap();
+            rustix::fs::renameat(&parent, &name, &parent, "moved").unwrap();
+            rustix::fs::symlinkat("moved", &parent, &name).unwrap();
+            assert!(open(link_level).unwrap().metadata().unwrap().is_symlink());
+            assert!(matches!(open(40), Err(Errno::LOOP | Errno::NOTDIR)), "{link_level}");
         }
     }
 }

@@ -4,6 +4,16 @@ use std::io;
 
 use crate::{Time, Xattrs};
 
+/// The limit of a path in one system call, including its terminator. The paths in a tree can be longer.
+pub const PATH_MAX: usize = 4096;
+/// The longest path that a scan accepts, and that a transfer can encode.
+pub const MAX_PATH_BYTES: usize = 64 << 10;
+/// The largest number of nested directories that a scan accepts. A listing has the whole path of each, so their cost
+/// grows with the square of the depth.
+pub const MAX_DEPTH: usize = 10_000;
+/// The number of bytes from each end of a very long path that a message has.
+const DISPLAYED_BYTES: usize = 100;
+
 /// A file's owner, permissions, modification time and extended attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
@@ -68,8 +78,12 @@ pub fn split_time(time: Time) -> (i64, i64) {
     (time.div_euclid(1_000_000_000) as i64, time.rem_euclid(1_000_000_000) as i64)
 }
 
-/// Formats a path for messages.
+/// Formats a path for messages. One that exceeds [`PATH_MAX`] is abbreviated.
 pub fn display_path(path: &[u8]) -> String {
+    if path.len() >= PATH_MAX {
+        let ends = [&path[..DISPLAYED_BYTES], &path[path.len() - DISPLAYED_BYTES..]];
+        return ends.map(String::from_utf8_lossy).join("…");
+    }
     String::from_utf8_lossy(if path.is_empty() { b"." } else { path }).into_owned()
 }
 

@@ -75,6 +75,8 @@ pub enum Error {
     Replaced(PathBuf),
     /// The tree contains a mount point.
     Mounted(PathBuf),
+    /// A path exceeds [`entry::MAX_PATH_BYTES`] or [`entry::MAX_DEPTH`].
+    TooDeep(PathBuf),
     /// The changed blocks cannot be stored or read back.
     Stage {
         /// The staging directory.
@@ -92,15 +94,23 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let display = |path: &Path| entry::display_path(path.as_os_str().as_encoded_bytes());
         match self {
-            Self::Read { path, reason } => write!(f, "cannot read {}: {reason}", path.display()),
+            Self::Read { path, reason } => write!(f, "cannot read {}: {reason}", display(path)),
             Self::Replaced(path) => {
-                write!(f, "{} was removed or replaced while it was being read", path.display())
+                write!(f, "{} was removed or replaced while it was being read", display(path))
             }
             Self::Mounted(path) => write!(
                 f,
                 "another file system is mounted at {}: unmount it, or give it its own volume",
-                path.display()
+                display(path)
+            ),
+            Self::TooDeep(path) => write!(
+                f,
+                "{} exceeds the limit of {} nested directories or {}Ki for a path: move or remove it",
+                display(path),
+                entry::MAX_DEPTH,
+                entry::MAX_PATH_BYTES >> 10
             ),
             Self::Stage { dir, reason } => {
                 write!(f, "cannot keep the changed blocks in {}: {reason}", dir.display())

@@ -15,12 +15,17 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use crate::beneath::{self, fd_path};
+use crate::entry::{MAX_DEPTH, MAX_PATH_BYTES, PATH_MAX};
 use crate::file::{self, OpenFile};
 use crate::listing::{Details, DirEntry, Entries, EntriesBuilder, ListedFile, Listing};
 use crate::version::{self, FileKey, Version};
 use crate::{Error, FullScan, Time, Tracker, for_each, threads, xattr};
 
 const MAX_SCAN_THREADS: usize = 8;
+/// A directory with a path of this length stays open for its subdirectories, if its level has no more than that many
+/// directories. Resolving each from the root would make a freeze grow with the square of the depth.
+const LONG_PATH_BYTES: usize = 1024;
+const MAX_OPEN_DIRS: usize = 16;
 
 /// An open directory tree, single file or block device. A block device is listed as a regular file.
 #[derive(Debug)]
@@ -82,23 +87,35 @@ impl Root {
     ///
     /// # Errors
     ///
-    /// Fails if an entry cannot be read, or the root is no longer at its path.
+    /// Fails if an entry cannot be read or is nested too deeply, or the root is no longer at its path.
     pub fn scan(&self, is_live: bool) -> Result<Listing, Error> {
         let root = self.root_entry().map_err(Error::read(&self.path))?;
         let mut dirs = BTreeMap::new();
-        let mut level = Vec::from_iter(self.is_dir().then(PathBuf::new));
-        while !level.is_empty() {
+        let mut level = Vec::from_iter(self.is_dir().then(|| (PathBuf::new(), None::<Arc<File>>)));
+        let mut depth = 0;
+        while let Some((first, _)) = level.first() {
+            if depth > MAX_DEPTH {
+                return Err(Error::TooDeep(self.path.join(first)));
+            }
+            depth += 1;
             let (sender, listed) = mpsc::channel();
-            for_each(threads(MAX_SCAN_THREADS), level.drain(..), |dir| {
-                match self.list(&dir, is_live).map_err(|errno| self.error(&dir, errno)) {
-                    Err(Error::Replaced(_)) if is_live => {}
-                    entries => drop(sender.send((dir, entries?))),
-                }
+            let is_narrow = level.len() <= MAX_OPEN_DIRS;
+            for_each(threads(MAX_SCAN_THREADS), level.drain(..), |(dir, parent)| {
+                let (handle, entries) = match self
+                    .list(&dir, parent.as_deref(), is_live)
+                    .map_err(|errno| self.error(&dir, errno))
+                {
+                    Err(Error::Replaced(_)) if is_live => return Ok(()),
+                    result => result?,
+                };
+                let stays_open = is_narrow && dir.as_os_str().len() >= LONG_PATH_BYTES;
+                drop(sender.send((dir, stays_open.then(|| Arc::new(handle)), entries)));
                 Ok::<_, Error>(())
             })?;
-            for (dir, entries) in listed.try_iter() {
+            for (dir, handle, entries) in listed.try_iter() {
+                self.check_lengths(&dir, &entries)?;
                 let subdirs = entries.iter().filter(|entry| entry.file_type() == FileType::Directory);
-                level.extend(subdirs.map(|entry| dir.join(entry.name)));
+                level.extend(subdirs.map(|entry| (dir.join(entry.name), handle.clone())));
                 dirs.insert(dir, entries);
             }
         }
@@ -110,6 +127,16 @@ impl Root {
         } else {
             Err(Error::Replaced(self.path.clone()))
         }
+    }
+
+    fn check_lengths(&self, dir: &Path, entries: &Entries) -> Result<(), Error> {
+        let room = MAX_PATH_BYTES.saturating_sub(dir.as_os_str().len() + 1);
+        // No name is that long, so ordinary directories need not be unpacked.
+        if room >= PATH_MAX {
+            return Ok(());
+        }
+        let too_long = entries.iter().find(|entry| entry.name.len() > room);
+        too_long.map_or(Ok(()), |entry| Err(Error::TooDeep(self.path.join(dir).join(entry.name))))
     }
 
     fn root_entry(&self) -> Result<Entries, Errno> {
@@ -125,8 +152,10 @@ impl Root {
         Ok(root.finish())
     }
 
-    fn list(&self, path: &Path, is_live: bool) -> Result<Entries, Errno> {
-        let dir = beneath::handle(&self.file, path.as_os_str().as_bytes(), OFlags::DIRECTORY)?;
+    /// Returns a handle of a directory, and its entries. `parent` is the directory above it, if that is open.
+    fn list(&self, path: &Path, parent: Option<&File>, is_live: bool) -> Result<(File, Entries), Errno> {
+        let (base, relative) = parent.zip(path.file_name()).unwrap_or((&self.file, path.as_os_str()));
+        let dir = beneath::handle(base, relative.as_bytes(), OFlags::DIRECTORY)?;
         let names = beneath::names(&dir)?;
         let mut entries = EntriesBuilder::default();
         for name in names.iter().filter(|name| !path.as_os_str().is_empty() || *name != self.excluded) {
@@ -136,7 +165,7 @@ impl Root {
                 Err(errno) => return Err(errno),
             }
         }
-        Ok(entries.finish())
+        Ok((dir, entries.finish()))
     }
 
     fn read_entry<'n>(&self, dir: &File, name: &'n [u8]) -> Result<(DirEntry<'n>, Option<Details>), Errno> {
@@ -233,5 +262,45 @@ mod tests {
         assert_eq!(root.scan(false).unwrap().files().count(), 0);
         fs::rename(path("tree"), path("trash")).unwrap();
         assert!(matches!(root.scan(false), Err(Error::Replaced(_))));
+    }
+
+    #[test]
+    fn path_beyond_the_limit_is_refused_in_one_short_sentence() {
+        let dir = tempfile::tempdir().unwrap();
+        let target = crate::Target::open(dir.path()).unwrap();
+        let directory = crate::entry::EntryKind::Directory(Vec::new());
+        let mut path = b"t".to_vec();
+        target.create(&path, &directory).unwrap();
+        while path.len() < MAX_PATH_BYTES {
+            path = crate::entry::join(&path, &vec![b'n'; (MAX_PATH_BYTES - path.len() - 1).min(255)]);
+            target.create(&path, &directory).unwrap();
+        }
+        let root = Root::open(dir.path()).unwrap();
+        assert_eq!(root.scan(true).unwrap().items().last().unwrap().path.len(), MAX_PATH_BYTES);
+        target.rename(b"t", b"tt").unwrap();
+        let message = root.scan(true).unwrap_err().to_string();
+        let reason = "n exceeds the limit of 10000 nested directories or 64Ki for a path: move or remove it";
+        assert!(message.ends_with(reason) && message.len() < 300, "{message}");
+        target.remove(b"tt").unwrap();
+        assert_eq!(root.scan(false).unwrap().items().count(), 1);
+    }
+
+    #[test]
+    fn full_size_nesting_beyond_the_limit_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut innermost = File::open(dir.path()).unwrap();
+        for _ in 0..=MAX_DEPTH {
+            rustix::fs::mkdirat(&innermost, "d", Mode::RWXU).unwrap();
+            innermost = beneath::handle(&innermost, b"d", OFlags::DIRECTORY).unwrap();
+        }
+        drop(innermost);
+        let depths = ["", "d"]
+            .map(|top| Root::open(&dir.path().join(top)).unwrap().scan(true).map(|all| all.dirs.len()));
+        // The standard library needs a descriptor for each level.
+        assert!(std::process::Command::new("rm").arg("-r").arg(dir.path()).status().unwrap().success());
+        assert!(
+            matches!(depths, [Err(Error::TooDeep(_)), Ok(count)] if count == MAX_DEPTH + 1),
+            "{depths:?}"
+        );
     }
 }

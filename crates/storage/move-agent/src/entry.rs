@@ -5,12 +5,12 @@ use std::ffi::CString;
 use std::io::{self, Read, Write};
 
 use blocks::hash::{Hash, hash};
-use fs_tree::entry::{Entry, EntryKind, Meta, escaping_path};
+use fs_tree::entry::{Entry, EntryKind, MAX_PATH_BYTES, Meta, escaping_path};
 
 use super::wire::{corrupt_stream, read_bytes, read_varint, write_bytes, write_varint};
 
 /// The maximum length of a path or attribute value read from a stream.
-const MAX_FIELD_LEN: usize = 64 << 10;
+const MAX_FIELD_LEN: usize = MAX_PATH_BYTES;
 
 /// Compares paths in traversal order: a directory is followed by its contents, sorted by name.
 pub(crate) fn compare_paths(a: &[u8], b: &[u8]) -> Ordering {

@@ -1,7 +1,7 @@
 //! Keeps the pages that a commit replaces after an unexplained difference. A damaged disk of the source looks like a
 //! missed write, so the replica may have the only intact version.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
@@ -103,13 +103,32 @@ impl<'a> Keeper<'a> {
     }
 }
 
-/// The replica has a file at `path`, so it does not lead out of `dir`, which has no links.
+/// Opens the file for the kept pages of `path`, and creates it and its directories if necessary.
 fn create(dir: &Path, path: &[u8], size: u64) -> io::Result<OpenFile> {
-    let path = match path {
-        [] => dir.join("image"),
-        _ => dir.join("data").join(std::ffi::OsStr::from_bytes(path)),
+    let path = if path.is_empty() { b"image".to_vec() } else { [b"data/", path].concat() };
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let tree = Target::open(dir)?;
+    let ensure = |path: &[u8], kind: EntryKind| match tree.create(path, &kind) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created.map(drop),
     };
-    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(dir))?;
-    let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
-    Ok(OpenFile { file, path, size })
+    for end in (0..path.len()).filter(|index| path[*index] == b'/') {
+        ensure(&path[..end], EntryKind::Directory(Vec::new()))?;
+    }
+    ensure(&path, EntryKind::File(0))?;
+    Ok(OpenFile { file: tree.open_file(&path)?, path: dir.join(std::ffi::OsStr::from_bytes(&path)), size })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_of_a_file_with_a_very_long_path_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = vec!["n".repeat(255); 20].join("/");
+        let open = || create(&dir.path().join("finding"), path.as_bytes(), 1).unwrap().file;
+        open().write_all_at(b"old", 0).unwrap();
+        assert_eq!(io::read_to_string(open()).unwrap(), "old");
+    }
 }

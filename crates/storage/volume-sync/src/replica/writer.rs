@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use fs_tree::entry::{EntryKind, parent};
+use fs_tree::entry::{EntryKind, PATH_MAX, parent};
 use move_agent::change::Change;
 use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
 use volumes::{Checksums, Replica};
@@ -21,6 +21,8 @@ const MAX_SYNCED_ENTRIES: usize = 128;
 /// Origins are saved after this many files or bytes, which are compared again after a crash.
 const MAX_UNSAVED_ORIGINS: usize = 32 << 10;
 const MAX_UNSAVED_BYTES: usize = 512 << 20;
+/// Precedes each path to sync, because that of the root is empty.
+const CURRENT_DIR: &[u8] = b"./";
 
 pub(crate) struct Writer {
     /// The data directory, or the image of a block volume.
@@ -95,8 +97,11 @@ impl Writer {
             }
             _ => [None, None],
         };
+        // One system call cannot open a longer path.
+        self.changed
+            .take_if(|_| paths.iter().flatten().any(|path| CURRENT_DIR.len() + path.len() >= PATH_MAX));
         if let Some(changed) = &mut self.changed {
-            changed.extend(paths.into_iter().flatten().map(|path| [b"./", path].concat()));
+            changed.extend(paths.into_iter().flatten().map(|path| [CURRENT_DIR, path].concat()));
         }
         self.changed.take_if(|changed| changed.len() > MAX_SYNCED_ENTRIES);
         change.apply(tree)

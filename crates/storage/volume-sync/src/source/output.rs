@@ -20,7 +20,7 @@ pub(super) const MAX_LIVE_THREADS: usize = 4;
 const MAX_CAPTURE_THREADS: usize = 8;
 /// Less than this is read by one thread.
 const PARALLEL_FILE_BYTES: u64 = 2 << 20;
-/// An entry with its path and link target must fit in a frame that is almost full.
+/// An entry with its path and link target must fit in a frame that is almost full. A very long path lowers this.
 const MAX_XATTR_BYTES: usize = MAX_FRAME_BYTES - FRAME_BYTES - (16 << 10);
 
 /// Captured passes that have not been sent.
@@ -115,9 +115,9 @@ impl<'a> Output<'a> {
 
     /// Advances to an entry in traversal order. All of its ancestors must have been visited.
     pub(super) fn visit(&mut self, entry: Entry, is_new: bool, has_changed: bool) -> Result<(), Error> {
-        if entry.meta.xattr_bytes() > MAX_XATTR_BYTES {
-            let [size, limit] =
-                [entry.meta.xattr_bytes(), MAX_XATTR_BYTES].map(|bytes| format_bytes(bytes as u64));
+        let max_bytes = MAX_XATTR_BYTES - entry.path.len().saturating_sub(fs_tree::entry::PATH_MAX);
+        if entry.meta.xattr_bytes() > max_bytes {
+            let [size, limit] = [entry.meta.xattr_bytes(), max_bytes].map(|bytes| format_bytes(bytes as u64));
             return Err(Error::NoSpace(format!(
                 "{:.200} has {size} of extended attributes, but a transfer allows {limit}: remove some",
                 display_path(&entry.path)

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use apimachinery::size::format_bytes;
-use fs_tree::entry::{Entry, EntryKind, Meta, display_path};
+use fs_tree::entry::{Entry, EntryKind, display_path};
 use move_agent::change::Change;
 use rustix::fs::statvfs;
 use volumes::{Backing, Replica, VolumeSpec};
@@ -16,7 +16,6 @@ use crate::protocol::Usage;
 use crate::replica::origins::RECORD_BYTES;
 use crate::tree::{MAX_TREE_BYTES, PAGE_BYTES};
 
-const PATH_MAX: usize = 4096;
 /// Attributes of this size fit in every supported file system.
 const PORTABLE_XATTR_BYTES: usize = 900;
 
@@ -83,19 +82,13 @@ pub(super) fn check_record(spec: &VolumeSpec, data: &Path, change: &Change) -> R
             })?;
             Ok(PAGE_BYTES + entry.meta.xattr_bytes() as u64)
         }
-        Change::Rename(_, to) => {
-            let entry = Entry { path: to.clone(), meta: Meta::default(), kind: EntryKind::File(0) };
-            check_record(spec, data, &Change::Entry { entry, is_new: false })
-        }
+        Change::Rename(..) => Ok(PAGE_BYTES),
         Change::Note(_, origin) => Ok(Origin::decode(&mut &origin[..]).map(|_| RECORD_BYTES as u64)?),
         _ => Ok(0),
     }
 }
 
 fn check_entry(data: &Path, entry: &Entry) -> io::Result<()> {
-    if data.as_os_str().len() + 1 + entry.path.len() >= PATH_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidFilename, "the path is too long: shorten it"));
-    }
     if entry.meta.xattr_bytes() > PORTABLE_XATTR_BYTES {
         // A directory accepts every kind of attribute.
         fs_tree::xattr::write(tempfile::tempdir_in(data.join(".."))?.path(), &entry.meta.attributes)?;

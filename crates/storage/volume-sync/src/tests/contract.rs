@@ -12,7 +12,7 @@ use volumes::{FsType, Volumes};
 
 use super::harness::{Nodes, directory, image, sync};
 use crate::Error;
-use fixture::{assert_same, set_xattr, shell};
+use fixture::{Nested, assert_same, set_xattr, shell};
 use uses::{USES, Use};
 
 /// Returns nodes whose source is a directory on a new file system. Copies go to ext4 images of 16Mi.
@@ -52,6 +52,47 @@ fn copy_has_all_properties_and_all_changes_up_to_the_freeze() {
         });
         assert_same(&copied.unwrap(), &nodes.source);
     });
+}
+
+/// Copies a tree that is below `depth` nested directories with the same name.
+fn check_nested(name: &str, depth: usize) {
+    for (label, copy) in USES {
+        println!("{label}");
+        let mut nodes = nodes_on("ext4 -b 4096");
+        nodes.spec = directory();
+        let source = Nested::create(&nodes.source, name, depth);
+        for dir in ["unchanged", "changed"] {
+            fixture::create(&source.path().join(dir));
+        }
+        let copied = copy(&nodes, &|| fixture::change(&source.path().join("changed"))).unwrap();
+        let [copied, source] = [&copied, &nodes.source].map(|root| Nested::open(root, name, depth));
+        assert!(copied.levels == source.levels, "a directory has other metadata");
+        for dir in ["unchanged", "changed"] {
+            assert_same(&copied.path().join(dir), &source.path().join(dir));
+        }
+        if label == "backup" {
+            shell(nodes.dir.path(), "RESTIC_PASSWORD=secret restic --no-cache --repo disk/repository check");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn copy_has_entries_whose_paths_exceed_path_max() {
+    // The paths of the tree are on both sides of the limit.
+    check_nested(&"n".repeat(254), 16);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn full_size_copy_has_entries_below_thousands_of_directories() {
+    check_nested("d", 2100);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn full_size_copy_has_entries_with_paths_of_almost_64ki() {
+    check_nested(&"n".repeat(255), 254);
 }
 
 #[test]

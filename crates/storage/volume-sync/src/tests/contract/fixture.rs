@@ -1,7 +1,9 @@
 //! A tree with everything that a container can create, and a comparison that does not use `fs-tree`.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{CWD, FileType, Mode, SeekFrom, XattrFlags, lremovexattr, lsetxattr, mknodat, seek};
@@ -46,6 +48,40 @@ pub(super) fn create(dir: &Path) {
     set_xattr(&dir.join("empty"), "user.empty", b"");
     set_xattr(&dir.join("grown"), "system.posix_acl_access", ACL);
     set_xattr(&dir.join("shared"), "system.posix_acl_default", ACL);
+}
+
+/// The innermost of nested directories, whose path may be too long for a system call.
+pub(super) struct Nested {
+    innermost: File,
+    /// The mode and the modification time of each directory.
+    pub(super) levels: Vec<(u32, i64, i64)>,
+}
+
+impl Nested {
+    pub(super) fn create(root: &Path, name: &str, depth: usize) -> Self {
+        Self::descend(root, name, depth, |next| fs::create_dir(next).unwrap())
+    }
+
+    pub(super) fn open(root: &Path, name: &str, depth: usize) -> Self {
+        Self::descend(root, name, depth, |_| ())
+    }
+
+    fn descend(root: &Path, name: &str, depth: usize, prepare: impl Fn(&Path)) -> Self {
+        let mut nested = Self { innermost: File::open(root).unwrap(), levels: Vec::new() };
+        for _ in 0..depth {
+            let next = nested.path().join(name);
+            prepare(&next);
+            nested.innermost = File::open(next).unwrap();
+            let stat = nested.innermost.metadata().unwrap();
+            nested.levels.push((stat.mode(), stat.mtime(), stat.mtime_nsec()));
+        }
+        nested
+    }
+
+    /// Returns a short path that leads to the directory, also in a child process.
+    pub(super) fn path(&self) -> PathBuf {
+        format!("/proc/{}/fd/{}", std::process::id(), self.innermost.as_raw_fd()).into()
+    }
 }
 
 /// Creates a table as MariaDB does with `page_compressed`. Without its holes, it would not fit in a copy.
