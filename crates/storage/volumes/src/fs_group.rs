@@ -1,9 +1,9 @@
 //! Applies `securityContext.fsGroup` to a volume (pkg/volume/volume_linux.go).
 
-use std::ffi::{CStr, OsStr};
+use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use rustix::fs::{AtFlags, FileType, Gid, Mode, OFlags, Stat, chmod, chownat, fstat};
 use rustix::io::Errno;
@@ -47,13 +47,10 @@ pub fn apply_fs_group(
     if policy == FsGroupChangePolicy::OnRootMismatch && group.owns(&root_stat) {
         return Ok(());
     }
-    let mut pending = vec![PathBuf::new()];
-    while let Some(directory) = pending.pop() {
-        match group.apply_to_entries(root.as_fd(), &directory) {
-            Ok(subdirs) => pending.extend(subdirs),
-            Err(errno) => warn_skipped(&path.join(&directory), errno),
-        }
-    }
+    tree::walk(root.as_fd(), |relative, opened| {
+        let applied = opened.and_then(|directory| group.apply_to_entries(directory, relative));
+        applied.inspect_err(|errno| warn_skipped(&path.join(relative), *errno)).unwrap_or_default()
+    });
     // Update the root last, because OnRootMismatch takes it as proof that the rest is done.
     if let Err(errno) = group.apply(root.as_fd(), &root_stat) {
         warn_skipped(path, errno);
@@ -62,7 +59,8 @@ pub fn apply_fs_group(
 }
 
 fn warn_skipped(path: &Path, errno: Errno) {
-    tracing::warn!(path = %path.display(), error = %errno, "cannot apply the pod's fsGroup to a file");
+    let path = fs_tree::entry::display_path(path.as_os_str().as_bytes());
+    tracing::warn!(%path, error = %errno, "cannot apply the pod's fsGroup to a file");
 }
 
 struct Group {
@@ -86,18 +84,14 @@ impl Group {
         stat.st_gid == self.gid && stat.st_mode & bits == bits
     }
 
-    /// Applies the fsGroup to each entry of the directory `relative`, relative to `root`, and returns the
-    /// subdirectories.
-    fn apply_to_entries(&self, root: BorrowedFd<'_>, relative: &Path) -> Result<Vec<PathBuf>, Errno> {
-        let start = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
-        let directory = tree::open_dir(root, start)?;
+    /// Applies the fsGroup to each entry of a directory, and returns the subdirectories. `path` is for warnings.
+    fn apply_to_entries(&self, directory: BorrowedFd<'_>, path: &Path) -> Result<Vec<CString>, Errno> {
         let mut subdirs = Vec::new();
-        for name in tree::names(directory.as_fd(), usize::MAX)? {
-            let path = relative.join(OsStr::from_bytes(name.to_bytes()));
-            match self.apply_to_entry(directory.as_fd(), &name) {
-                Ok(FileType::Directory) => subdirs.push(path),
+        for name in tree::names(directory, usize::MAX)? {
+            match self.apply_to_entry(directory, &name) {
+                Ok(FileType::Directory) => subdirs.push(name),
                 Ok(_) | Err(Errno::NOENT) => {}
-                Err(errno) => warn_skipped(&path, errno),
+                Err(errno) => warn_skipped(&path.join(OsStr::from_bytes(name.to_bytes())), errno),
             }
         }
         Ok(subdirs)
@@ -159,6 +153,17 @@ mod tests {
         assert_eq!(gid_and_mode(&volume.join("plain")), "4242 660");
         assert_eq!(gid_and_mode(&volume.join("sub")), "4242 2770");
         assert_eq!(gid_and_mode(&volume.join("sub/tool")), "4242 4775");
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn fs_group_is_applied_at_any_depth() {
+        let dir = tempfile::tempdir().unwrap();
+        let innermost = tree::nest(dir.path(), 1500);
+        apply_fs_group(dir.path(), GID, FsGroupChangePolicy::Always, false).unwrap();
+        let stat = fstat(innermost).unwrap();
+        crate::tear_down(dir.path()).unwrap();
+        assert_eq!((stat.st_gid, stat.st_mode & 0o7777), (GID, 0o2770));
     }
 
     #[test]

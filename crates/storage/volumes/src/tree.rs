@@ -6,9 +6,11 @@
 use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, RenameFlags, ResolveFlags, openat2, renameat_with, unlinkat};
+use rustix::fs::{
+    AtFlags, Dir, Mode, OFlags, RenameFlags, ResolveFlags, fstat, openat2, renameat_with, unlinkat,
+};
 use rustix::io::Errno;
 use rustix::mount::{UnmountFlags, unmount};
 use rustix::path::Arg;
@@ -57,6 +59,65 @@ pub(crate) fn names(dir_fd: BorrowedFd<'_>, limit: usize) -> Result<Vec<CString>
         }
     }
     Ok(names)
+}
+
+/// A directory of a walk, with its identity and the subdirectories that have not been visited.
+struct Level {
+    id: (u64, u64),
+    subdirs: Vec<CString>,
+}
+
+fn identify(dir_fd: &OwnedFd) -> Option<(u64, u64)> {
+    fstat(dir_fd).ok().map(|stat| (stat.st_dev, stat.st_ino))
+}
+
+/// Visits `root` and the directories below it, at any depth, with a constant number of descriptors. `visit` receives
+/// the relative path and the result of opening a directory, and returns the names of its subdirectories.
+pub(crate) fn walk(
+    root: BorrowedFd<'_>,
+    mut visit: impl FnMut(&Path, Result<BorrowedFd<'_>, Errno>) -> Vec<CString>,
+) {
+    let mut path = PathBuf::new();
+    let mut levels = Vec::<Level>::new();
+    // The directory of the last level, which is at `path`.
+    let mut current = Err(Errno::NOENT);
+    let mut next = Some(open_dir(root, c"."));
+    loop {
+        if let Some(opened) = next.take() {
+            let subdirs = visit(&path, opened.as_ref().map(AsFd::as_fd).map_err(|errno| *errno));
+            match opened.as_ref().ok().filter(|_| !subdirs.is_empty()).and_then(identify) {
+                Some(id) => {
+                    levels.push(Level { id, subdirs });
+                    current = opened;
+                }
+                None => _ = path.pop(),
+            }
+        }
+        let Some(level) = levels.last_mut() else { return };
+        if let Some(name) = level.subdirs.pop() {
+            current = current.or_else(|_| reopen(root, &path));
+            next =
+                Some(current.as_ref().map_err(|errno| *errno).and_then(|dir| open_dir(dir.as_fd(), &name)));
+            path.push(OsStr::from_bytes(name.to_bytes()));
+        } else {
+            levels.pop();
+            path.pop();
+            let Some(parent) = levels.last() else { return };
+            current = current.and_then(|dir| open_parent(&dir, parent.id));
+        }
+    }
+}
+
+/// Opens the parent of a directory. Fails unless that is `expected`, because a writer may have moved the directory.
+fn open_parent(dir_fd: &OwnedFd, expected: (u64, u64)) -> Result<OwnedFd, Errno> {
+    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let parent = openat2(dir_fd, c"..", flags, Mode::empty(), ResolveFlags::NO_XDEV)?;
+    if identify(&parent) == Some(expected) { Ok(parent) } else { Err(Errno::STALE) }
+}
+
+/// Opens a directory one name at a time, so that its path can have any length.
+fn reopen(root: BorrowedFd<'_>, path: &Path) -> Result<OwnedFd, Errno> {
+    path.iter().try_fold(open_dir(root, c".")?, |dir, name| open_dir(dir.as_fd(), name))
 }
 
 /// Recursively removes `name` in `dir_fd`, if it exists. Fails at a mount point. `path` is for error messages.
@@ -172,6 +233,15 @@ impl Removal<'_> {
     }
 }
 
+/// Creates nested directories, and returns the innermost one.
+#[cfg(test)]
+pub(crate) fn nest(dir: &Path, depth: usize) -> OwnedFd {
+    (0..depth).fold(std::fs::File::open(dir).unwrap().into(), |dir_fd: OwnedFd, _| {
+        rustix::fs::mkdirat(&dir_fd, "deeper", Mode::RWXU).unwrap();
+        open_dir(dir_fd.as_fd(), "deeper").unwrap()
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -217,14 +287,29 @@ mod tests {
     fn any_depth_can_be_removed() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("a")).unwrap();
-        let mut dir_fd = OwnedFd::from(fs::File::open(dir.path().join("a")).unwrap());
-        for _ in 0..5000 {
-            rustix::fs::mkdirat(&dir_fd, "deeper", Mode::RWXU).unwrap();
-            dir_fd = open_dir(dir_fd.as_fd(), "deeper").unwrap();
-        }
+        nest(&dir.path().join("a"), 5000);
         // A name that collides with the removal's temporary names.
         fs::create_dir(dir.path().join("a/.removing-1")).unwrap();
         remove_in(dir.path(), "a").unwrap();
         assert!(!dir.path().join("a").exists());
+    }
+
+    #[test]
+    fn walk_stays_in_its_tree_when_a_directory_is_moved_out() {
+        let dir = tempfile::tempdir().unwrap();
+        for path in ["tree/a/first/inner", "tree/a/second/inner", "second/outside"] {
+            fs::create_dir_all(dir.path().join(path)).unwrap();
+        }
+        let mut visited = Vec::new();
+        walk(fs::File::open(dir.path().join("tree")).unwrap().as_fd(), |path, opened| {
+            if path == Path::new("a/first/inner") {
+                fs::rename(dir.path().join("tree/a/first"), dir.path().join("first")).unwrap();
+            }
+            visited.push(path.display().to_string());
+            let mut subdirs = names(opened.unwrap(), usize::MAX).unwrap();
+            subdirs.sort_by(|a, b| b.cmp(a));
+            subdirs
+        });
+        assert_eq!(visited, ["", "a", "a/first", "a/first/inner", "a/second", "a/second/inner"]);
     }
 }

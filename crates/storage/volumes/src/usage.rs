@@ -31,25 +31,23 @@ pub(crate) fn tree_bytes(dir: &Path) -> u64 {
 pub fn tree_size(dir: &Path) -> TreeSize {
     let mut size = TreeSize::default();
     let Ok(root) = File::open(dir) else { return size };
-    // Queue paths, not descriptors: there may be more directories than the open file limit.
-    let mut pending = vec![PathBuf::from(".")];
-    while let Some(path) = pending.pop() {
-        let Ok(dir_fd) = tree::open_dir(root.as_fd(), &path) else { continue };
+    tree::walk(root.as_fd(), |_, opened| {
+        let mut subdirs = Vec::new();
+        let Ok(dir_fd) = opened else { return subdirs };
         // Snapshots record access times, so a changed one costs space. This fails without privileges.
-        let _ = fcntl_setfl(&dir_fd, OFlags::NOATIME);
-        let Ok(names) = tree::names(dir_fd.as_fd(), usize::MAX) else { continue };
-        for name in names {
+        let _ = fcntl_setfl(dir_fd, OFlags::NOATIME);
+        for name in tree::names(dir_fd, usize::MAX).unwrap_or_default() {
             let mask = StatxFlags::BASIC_STATS;
-            let Ok(stat) = statx(&dir_fd, name.as_c_str(), AtFlags::SYMLINK_NOFOLLOW, mask) else { continue };
+            let Ok(stat) = statx(dir_fd, name.as_c_str(), AtFlags::SYMLINK_NOFOLLOW, mask) else { continue };
             if FileType::from_raw_mode(stat.stx_mode.into()).is_dir() {
-                let name: &std::ffi::OsStr = std::os::unix::ffi::OsStrExt::from_bytes(name.to_bytes());
-                pending.push(path.join(name));
+                subdirs.push(name);
             }
             // Divide by the link count, so that a hard-linked file is counted once in total.
             size.bytes += stat.stx_blocks * 512 / u64::from(stat.stx_nlink).max(1);
             size.files += 1;
         }
-    }
+        subdirs
+    });
     size
 }
 
@@ -165,5 +163,17 @@ mod tests {
         let used = tree_bytes(&dir.path().join("a")) - empty;
         assert!((64 << 10..256 << 10).contains(&used), "{used}");
         assert_eq!(tree_bytes(&dir.path().join("missing")), 0);
+    }
+
+    #[test]
+    fn entries_count_at_any_depth() {
+        let dir = tempfile::tempdir().unwrap();
+        for branch in ["a", "b"].map(|name| dir.path().join(name)) {
+            std::fs::create_dir(&branch).unwrap();
+            tree::nest(&branch, 1500);
+        }
+        let files = tree_size(dir.path()).files;
+        crate::tear_down(dir.path()).unwrap();
+        assert_eq!(files, 3002);
     }
 }
