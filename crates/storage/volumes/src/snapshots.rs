@@ -21,6 +21,7 @@ use crate::persistent::DATA;
 use crate::{NoWriters, VolumeError, Volumes, record};
 
 /// The volume of each snapshot whose record has been read, by the name of its directory. Such a record is immutable.
+/// A provisioned volume, which never becomes a snapshot, has the empty name.
 pub(crate) type Sources = HashMap<OsString, String>;
 
 /// The handling of damage that cannot be repaired.
@@ -79,7 +80,7 @@ pub fn extract(from: &Path, to: &Path, on_damage: OnDamage) -> Result<Vec<BadRan
     });
     if bad_ranges.is_err() && is_created {
         // An incomplete result could be mistaken for the snapshot.
-        let _ = if to.is_dir() { fs::remove_dir_all(to) } else { fs::remove_file(to) };
+        let _ = std::path::absolute(to).map(|to| crate::tear_down(&to));
     }
     bad_ranges.and_then(|bad_ranges| sync_file_system(to).map(|()| bad_ranges))
 }
@@ -113,14 +114,22 @@ impl Volumes {
         let mut found = Vec::new();
         for dir in self.copy_dirs() {
             let name = dir.file_name().unwrap_or_default().to_owned();
-            // Reading the records of all other volumes' snapshots would make each snapshot cost as much as all.
+            // Reading the records of all other volumes and snapshots would make each snapshot cost as much as all.
             if let Some(other) = known.get(&name).filter(|source| *source != volume) {
                 sources.insert(name, other.clone());
-            } else if let Some(source) = record::peek(&dir).and_then(|spec| spec.snapshot) {
-                if source.volume == volume {
-                    found.push((source.taken_at, dir));
+                continue;
+            }
+            match record::peek(&dir).map(|spec| spec.snapshot) {
+                Some(Some(source)) => {
+                    if source.volume == volume {
+                        found.push((source.taken_at, dir));
+                    }
+                    sources.insert(name, source.volume);
                 }
-                sources.insert(name, source.volume);
+                Some(None) if name.as_encoded_bytes().starts_with(b"pvc-") => {
+                    sources.insert(name, String::new());
+                }
+                _ => {}
             }
         }
         self.table.sources.lock().insert(self.dir.clone(), Arc::new(sources));
@@ -143,5 +152,28 @@ impl Volumes {
         let previous = self.snapshots_of(volume).filter(|(_, dir)| Checksums::exist(dir)).max();
         let previous = previous.as_ref().map(|(_, dir)| dir.as_path());
         crate::integrity::record_checksums(dir, previous, writers).map_err(copy_error(dir, writers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::fs::inotify;
+
+    use super::*;
+    use crate::VolumeSpec;
+
+    #[test]
+    fn record_of_another_volume_is_read_only_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::open(dir.path()).unwrap();
+        volumes.provision(&VolumeSpec { name: "pvc-other".into(), ..VolumeSpec::default() }).unwrap();
+        let events = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+        let file = volumes.dir.join("pvc-other").join(record::RECORD_FILE);
+        inotify::add_watch(&events, file, inotify::WatchFlags::OPEN).unwrap();
+        let was_opened = ["pvc-1", "pvc-2"].map(|volume| {
+            assert_eq!(volumes.snapshots_of(volume).count(), 0);
+            rustix::io::read(&events, &mut [0; 1024]).is_ok()
+        });
+        assert_eq!(was_opened, [true, false]);
     }
 }
