@@ -15,6 +15,9 @@ const SLICE: Duration = Duration::from_millis(20);
 /// Guarantees progress even if stead's other work uses up its share.
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+/// The time before each of the first two samples. A sample visits all pods, and a backup has a session for each group,
+/// so a short session must take none.
+const FIRST_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The state of one backup.
 pub(super) struct Throttle {
@@ -24,13 +27,18 @@ pub(super) struct Throttle {
     slice: (Instant, Duration),
     /// The last sample of the pods' CPU time.
     pods: Option<(Instant, Duration)>,
+    next_sample: Instant,
     are_pods_busy: bool,
 }
 
 impl Throttle {
     pub(super) fn new() -> Self {
         let cpus = CPU_SHARE * std::thread::available_parallelism().map_or(1, usize::from) as f64;
-        Self { cpus, slice: (Instant::now(), own_cpu_time()), pods: None, are_pods_busy: false }
+        Self::starting_at(cpus, Instant::now(), own_cpu_time())
+    }
+
+    fn starting_at(cpus: f64, now: Instant, own: Duration) -> Self {
+        Self { cpus, slice: (now, own), pods: None, next_sample: now + FIRST_INTERVAL, are_pods_busy: false }
     }
 
     /// Sleeps if a pause is due.
@@ -42,9 +50,10 @@ impl Throttle {
 
     /// Returns the pause before the next slice.
     fn end_slice(&mut self, now: Instant, own: Duration, pods: impl FnOnce() -> Duration) -> Duration {
-        if self.pods.is_none_or(|(at, _)| now - at >= SAMPLE_INTERVAL) {
+        if now >= self.next_sample {
             let total = pods();
             let previous = self.pods.replace((now, total));
+            self.next_sample = now + if previous.is_some() { SAMPLE_INTERVAL } else { FIRST_INTERVAL };
             self.are_pods_busy = previous
                 .is_some_and(|(at, before)| total.saturating_sub(before) > (now - at).mul_f64(self.cpus));
         }
@@ -78,7 +87,7 @@ mod tests {
         for (pod_cpus, expected) in [(0.1, 2.0), (1.5, 0.25)] {
             let start = Instant::now();
             let (mut now, mut own) = (start, Duration::ZERO);
-            let mut throttle = Throttle { cpus: 0.25, slice: (now, own), ..Throttle::new() };
+            let mut throttle = Throttle::starting_at(0.25, now, own);
             for _ in 0..2000 {
                 (now, own) = (now + SLICE, own + 2 * SLICE);
                 now += throttle.end_slice(now, own, || (now - start).mul_f64(pod_cpus));
@@ -86,5 +95,19 @@ mod tests {
             let used = own.div_duration_f64(now - start);
             assert!((used - expected).abs() < 0.01, "{used} CPUs beside pods that use {pod_cpus}");
         }
+    }
+
+    #[test]
+    fn short_session_does_not_sample_the_pods() {
+        let start = Instant::now();
+        let mut throttle = Throttle::starting_at(0.25, start, Duration::ZERO);
+        let mut sampled = Vec::new();
+        for slices in 1..=60 {
+            throttle.end_slice(start + SLICE * slices, Duration::ZERO, || {
+                sampled.push((SLICE * slices).as_millis());
+                Duration::ZERO
+            });
+        }
+        assert_eq!(sampled, [260, 520, 1020]);
     }
 }
