@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
 use plan_core::World;
+use plan_core::group::{Group, of_claim};
 use plan_core::objects::uid;
 use plan_core::pods::{claim_names, node_name};
 use storage_plan::group;
@@ -39,8 +40,13 @@ fn plan(
     namespace: &str,
     claims: &[(String, String)],
 ) -> Result<BTreeMap<String, Request>, String> {
-    let mut groups = group::groups(world, namespace);
-    groups.retain(|group| claims.iter().any(|(_, claim)| group.claims.contains(claim)));
+    // A backup calls this for each group, so it must not visit the others.
+    let mut groups = Vec::<Group>::new();
+    for (_, claim) in claims {
+        if !groups.iter().any(|group| group.claims.contains(claim)) {
+            groups.push(of_claim(world, namespace, claim));
+        }
+    }
     let names = groups.iter().flat_map(|group| &group.pods);
     let pods: Vec<&Pod> = names.filter_map(|name| Some(&**world.pods.get(namespace, name)?)).collect();
     let limit = group::freeze_limit(&pods)?;

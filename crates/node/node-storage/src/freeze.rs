@@ -11,7 +11,8 @@ use futures::FutureExt;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use plan_core::identity::object_ref;
-use plan_core::pods::{claim_names, is_terminal, node_name};
+use plan_core::objects::name;
+use plan_core::pods::{is_terminal, node_name};
 use plan_core::snapshots::hooks::SnapshotHooks;
 use plan_core::{Key, ObjectRef};
 use tokio::sync::OwnedMutexGuard;
@@ -60,12 +61,12 @@ impl Freezer {
     /// Returns the pods of this node that mount the PVCs now.
     pub(crate) fn pods(&self) -> Vec<Arc<Pod>> {
         let world = self.machine.storage().informers.world();
-        let is_writer = |pod: &&Arc<Pod>| {
-            node_name(pod) == Some(&self.machine.storage().node)
-                && !is_terminal(pod)
-                && claim_names(pod).any(|claim| self.claims.contains(&*claim))
-        };
-        world.pods.in_namespace(&self.namespace).filter(is_writer).cloned().collect()
+        let mounting = self.claims.iter().flat_map(|claim| world.pods.mounting(&self.namespace, claim));
+        let names: BTreeSet<&str> = mounting
+            .filter(|pod| node_name(pod) == Some(&self.machine.storage().node) && !is_terminal(pod))
+            .map(|pod| name(&pod.metadata))
+            .collect();
+        names.into_iter().filter_map(|pod| world.pods.get(&self.namespace, pod).cloned()).collect()
     }
 
     /// Returns the uids of the possible writers that are not frozen, including running sandboxes whose pods were

@@ -27,11 +27,11 @@ async fn running_sandboxes(runtime: &dyn Runtime) -> Result<Vec<SandboxConfig>, 
 
 /// Returns the UIDs of the running pods on this node that mount the PVC.
 pub(crate) async fn users(runtime: &dyn Runtime, namespace: &str, claim: &str) -> Result<Vec<String>, Error> {
-    let running = running_sandboxes(runtime).await?;
-    Ok(running
+    let mounting = runtime.select_pod_sandboxes(&|sandbox| mounts_pvc(sandbox, namespace, claim)).await?;
+    Ok(mounting
         .into_iter()
-        .filter(|sandbox| mounts_pvc(sandbox, namespace, claim))
-        .map(|sandbox| sandbox.id)
+        .filter(|sandbox| sandbox.pid.is_some())
+        .map(|sandbox| sandbox.config.id)
         .collect())
 }
 

@@ -420,6 +420,9 @@ pub enum Error {
     },
 }
 
+/// Selects sandboxes by their configuration (CRI's `PodSandboxFilter`).
+pub type SandboxFilter<'a> = &'a (dyn Fn(&SandboxConfig) -> bool + Sync);
+
 /// The runtime operations, named as in CRI. All are idempotent.
 #[async_trait]
 pub trait Runtime: Send + Sync + 'static {
@@ -437,6 +440,10 @@ pub trait Runtime: Send + Sync + 'static {
     }
     /// Lists all sandboxes, including those recovered after a restart of stead or a reboot.
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error>;
+    /// Lists the sandboxes whose configuration is selected. A backend need not copy the others.
+    async fn select_pod_sandboxes(&self, filter: SandboxFilter<'_>) -> Result<Vec<SandboxStatus>, Error> {
+        Ok(self.list_pod_sandboxes().await?.into_iter().filter(|status| filter(&status.config)).collect())
+    }
     /// Returns the status of a sandbox, or `None` if it does not exist.
     async fn pod_sandbox_status(&self, sandbox: &str) -> Result<Option<SandboxStatus>, Error> {
         Ok(self.list_pod_sandboxes().await?.into_iter().find(|status| status.config.id == sandbox))

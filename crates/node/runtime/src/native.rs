@@ -445,6 +445,16 @@ impl Runtime for NativeRuntime {
         Ok(self.inner.sandboxes.lock().await.values().map(|sandbox| sandbox.status()).collect())
     }
 
+    async fn select_pod_sandboxes(
+        &self,
+        filter: crate::SandboxFilter<'_>,
+    ) -> Result<Vec<SandboxStatus>, Error> {
+        self.inner.ensure_loaded().await?;
+        let sandboxes = self.inner.sandboxes.lock().await;
+        let selected = sandboxes.values().filter(|sandbox| filter(&sandbox.record.config));
+        Ok(selected.map(|sandbox| sandbox.status()).collect())
+    }
+
     async fn pod_sandbox_status(&self, sandbox: &str) -> Result<Option<SandboxStatus>, Error> {
         self.inner.ensure_loaded().await?;
         Ok(self.inner.sandboxes.lock().await.get(sandbox).map(|sandbox| sandbox.status()))

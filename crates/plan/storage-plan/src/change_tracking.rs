@@ -8,7 +8,7 @@ use plan_core::World;
 use plan_core::objects::annotation;
 use serde::{Deserialize, Serialize};
 
-use crate::group::{MAX_FREEZE_ANNOTATION, freeze_limit, groups};
+use crate::group::{MAX_FREEZE_ANNOTATION, freeze_limit};
 
 /// The time for which a forecast is valid. It spans a weekly schedule.
 pub const FORECAST_TTL: Duration = Duration::from_hours(8 * 24);
@@ -126,7 +126,7 @@ pub fn tolerated_freeze(world: &World, namespace: &str, claim: &str, default: Du
 }
 
 fn limits(world: &World, namespace: &str, claim: &str, default: Duration) -> Option<(Duration, Duration)> {
-    let group = groups(world, namespace).into_iter().find(|group| group.claims.contains(claim))?;
+    let group = plan_core::group::of_claim(world, namespace, claim);
     let pods: Vec<_> = group.pods.iter().filter_map(|pod| Some(&**world.pods.get(namespace, pod)?)).collect();
     if pods.is_empty() {
         return None;

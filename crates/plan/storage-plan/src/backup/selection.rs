@@ -143,16 +143,22 @@ pub fn orphans(worlds: [&World; 2], mut on_disk: BTreeMap<&str, &str>) -> Vec<So
 }
 
 /// Splits sources into the groups that are captured at one instant.
-pub fn into_groups(world: &World, mut sources: Vec<Source>) -> Vec<Vec<Source>> {
+pub fn into_groups(world: &World, sources: Vec<Source>) -> Vec<Vec<Source>> {
     let namespaces: BTreeSet<String> =
         sources.iter().filter_map(|source| Some(source.claim.clone()?.namespace)).collect();
     let mut groups: Vec<Vec<Source>> = Vec::new();
+    let mut positions = BTreeMap::new();
     for group in namespaces.iter().flat_map(|namespace| crate::group::groups(world, namespace)) {
-        let is_member = |key: &Key| key.namespace == group.namespace && group.claims.contains(&key.name);
-        groups.push(sources.extract_if(.., |source| source.claim.as_ref().is_some_and(is_member)).collect());
+        positions.extend(group.claims.iter().map(|claim| (Key::new(&group.namespace, claim), groups.len())));
+        groups.push(Vec::new());
+    }
+    for source in sources {
+        match source.claim.as_ref().and_then(|claim| positions.get(claim)) {
+            Some(position) => groups[*position].push(source),
+            None => groups.push(vec![source]),
+        }
     }
     groups.retain(|group| !group.is_empty());
-    groups.extend(sources.into_iter().map(|source| vec![source]));
     groups
 }
 

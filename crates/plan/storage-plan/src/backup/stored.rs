@@ -159,9 +159,10 @@ pub fn is_complete_for(world: &World, target: &ObjectRef, gaps: &[Gap]) -> bool 
             namespace,
             plan_core::workload::WorkloadRef::StatefulSet(&target.name),
         ),
-        false => crate::group::groups(world, namespace)
-            .into_iter()
-            .find(|group| group.claims.contains(&target.name)),
+        false => world
+            .claims
+            .get(namespace, &target.name)
+            .map(|_| plan_core::group::of_claim(world, namespace, &target.name)),
     };
     let Some(claims) = group.map(|group| group.claims) else { return false };
     let is_stored = |claim: &String| !gaps.iter().any(|gap| gap.name == format!("{namespace}/{claim}"));
