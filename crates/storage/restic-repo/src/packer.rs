@@ -182,6 +182,11 @@ impl Packer {
         self.with_state(|state| self.await_uploads(state, 0)).unwrap();
     }
 
+    #[cfg(test)]
+    pub(crate) fn parsed_tree_bytes(&self) -> u64 {
+        self.trees.lock().reader.parsed_bytes
+    }
+
     /// Waits until all blobs are stored and indexed. Returns the statistics of the added data.
     pub(crate) fn finish(&self) -> Result<Summary, Error> {
         self.with_state(|state| {

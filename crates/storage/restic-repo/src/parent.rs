@@ -1,9 +1,12 @@
 //! Finds the data that earlier backups have for a path.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use fs_tree::{FileKey, Version};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::capture::{Captured, LARGE_FILE_BYTES, Totals};
@@ -117,11 +120,14 @@ fn to_file(node: Node, path: &Path, device_id: u64, mark: Option<(u64, u64)>) ->
 /// The earlier backups, newest first.
 pub(crate) struct Parents {
     roots: Vec<Id>,
+    /// The directories above the volumes, by tree. One lists all volumes, so it must not be read once for each.
+    dirs: Mutex<HashMap<Id, HashMap<OsString, Node>>>,
 }
 
 impl Parents {
     pub(crate) fn new(backups: &[Backup]) -> Self {
-        Self { roots: backups.iter().take(MAX_PARENTS).map(|backup| backup.tree).collect() }
+        let roots = backups.iter().take(MAX_PARENTS).map(|backup| backup.tree).collect();
+        Self { roots, dirs: Mutex::default() }
     }
 
     /// Passes on the contents of `path` in the newest backup that has it.
@@ -184,17 +190,53 @@ impl Parents {
     }
 
     fn newest(&self, packer: &Packer, path: &Path) -> Result<Option<Node>, Error> {
-        self.roots.iter().find_map(|root| Self::find(packer, *root, path).transpose()).transpose()
+        self.roots.iter().find_map(|root| self.find(packer, *root, path).transpose()).transpose()
     }
 
-    fn find(packer: &Packer, root: Id, path: &Path) -> Result<Option<Node>, Error> {
+    fn find(&self, packer: &Packer, root: Id, path: &Path) -> Result<Option<Node>, Error> {
         let mut found = None;
         let mut subtree = Some(root);
         for name in path.iter().filter(|name| *name != "/") {
             let Some(tree) = subtree else { return Ok(None) };
-            found = packer.read_tree(&tree)?.into_iter().flatten().find(|node| node.name() == name);
+            let mut dirs = self.dirs.lock();
+            let entries = match dirs.entry(tree) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => {
+                    let nodes = packer.read_tree(&tree)?.into_iter().flatten();
+                    unknown.insert(nodes.map(|node| (node.name(), node)).collect())
+                }
+            };
+            found = entries.get(name).cloned();
             subtree = found.as_ref().and_then(|node| node.subtree);
         }
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Content, Repository, RepositoryLocation, Transfer};
+
+    #[test]
+    fn cost_of_finding_all_volumes_grows_linearly() {
+        let dir = tempfile::tempdir().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        let url = dir.path().join("repository");
+        let location = RepositoryLocation::prepare(url.to_str().unwrap(), runtime.handle()).unwrap();
+        let repository = Repository::create(&location, "secret").unwrap();
+        let [few, many] = [10, 100].map(|count| {
+            let paths =
+                Vec::from_iter((0..count).map(|number| PathBuf::from(format!("/volumes/{number:03}"))));
+            let first = repository.begin(&[], Transfer::default()).unwrap();
+            for path in &paths {
+                first.add(&path.join("volume.json"), Content::Bytes(b"{}".to_vec())).unwrap();
+            }
+            let parent = first.commit("node", "", Vec::new()).unwrap();
+            let second = repository.begin(&[parent], Transfer::default()).unwrap();
+            assert!(paths.iter().all(|path| second.reuse(path).unwrap()));
+            second.packer.parsed_tree_bytes()
+        });
+        assert!(many <= 10 * few, "{few} and {many} bytes");
     }
 }

@@ -17,6 +17,9 @@ const MAX_CACHED_BYTES: usize = 12 << 20;
 pub(crate) struct TreeReader {
     packs: HashMap<Id, Bytes>,
     cached_bytes: usize,
+    /// The size of all trees that have been parsed.
+    #[cfg(test)]
+    pub(crate) parsed_bytes: u64,
 }
 
 impl TreeReader {
@@ -34,6 +37,10 @@ impl TreeReader {
             Some(pack) => blob.decrypt(files, pack, 0)?,
             None => blob.read(files)?,
         };
+        #[cfg(test)]
+        {
+            self.parsed_bytes += blob.size();
+        }
         Ok(tree::read(&encoded.decode(&blob.id)?)?)
     }
 }
