@@ -15,7 +15,7 @@ use anyhow::{Context, Result, ensure};
 use cli::data::volume::{PromoteArgs, find_standby, promote};
 use cluster::state::recovery::takeover::{await_unconnected, describe_unconnected};
 use datadir::Instance;
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, try_join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::{Api, ListParams};
@@ -140,9 +140,8 @@ impl Takeover {
             self.check(survivor).await?;
         }
         self.hold_claims(survivor, method == Method::Reset).await?;
-        for node in &self.nodes {
-            cli::declare_off(&session(survivor, &survivor.client().await?, "default"), node).await?;
-        }
+        let session = session(survivor, &survivor.client().await?, "default");
+        try_join_all(self.nodes.iter().map(|node| cli::declare_off(&session, node))).await?;
         // After a reset, every decision waits for the nodes' reports anyway.
         if method == Method::KeepState {
             self.wait_for_found_copies(survivor).await?;

@@ -1,7 +1,7 @@
 //! `node off`: declares that a node is powered off, so that its pods are force-deleted.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
@@ -15,12 +15,18 @@ use super::vote::list_nodes;
 use crate::api::{PatchType, Url, segment};
 use crate::error::Error;
 use crate::follow::{WatchUpdateRef, follow};
+use crate::overlap::probe_during;
 use crate::session::Session;
 
 /// The time that a running node gets to report itself Ready again.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that another node gets to probe it.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
+/// The other nodes probe it from then on. That takes 3 s, so they finish just after [`PROBE_TIMEOUT`].
+const QUERY_DELAY: Duration = Duration::from_millis(7300);
+
+/// The address of a node, and the nodes that can probe it.
+type Observers = Option<(IpAddr, Vec<String>)>;
 
 /// Flags of `node off`.
 #[derive(Clone, Debug, clap::Args)]
@@ -34,10 +40,7 @@ impl Off {
         let name = &self.name;
         let url = Url::new(format!("/api/v1/nodes/{}", segment(name)));
         let node = session.api.get(&url).await?;
-        if is_ready(&node) {
-            self.probe_node(session, &node).await?;
-        }
-        self.ask_other_nodes(session).await?;
+        self.check_silent(session, &node).await?;
         // Count the pods first, because the taint deletes them immediately.
         let pods = Url::new("/api/v1/pods").with("fieldSelector", format!("spec.nodeName={name}"));
         let pods = session.api.get(&pods).await?["items"].as_array().map_or(0, Vec::len);
@@ -61,6 +64,24 @@ impl Off {
         session.println(format!(
             "node/{name} is off: {summary}; the node accepts pods again when stead runs on it"
         ))
+    }
+
+    /// Fails if the node reports in, or another node reaches stead on it. It is then only cut off from the leader.
+    async fn check_silent(&self, session: &Session, node: &Value) -> Result<(), Error> {
+        let wait = async {
+            if is_ready(node) {
+                self.probe_node(session, node).await?;
+            }
+            let observers = self.find_observers(session).await?;
+            Ok::<_, Error>(((), observers))
+        };
+        let expected = || async move {
+            tokio::time::sleep(QUERY_DELAY).await;
+            self.find_observers(session).await.ok()
+        };
+        let ask = |observers| self.ask_other_nodes(session, observers);
+        let ((), rounds) = probe_during(wait, expected, ask).await?;
+        rounds.into_iter().collect()
     }
 
     /// Resets the Ready condition of a node. If its agent is alive, it restores the condition immediately.
@@ -93,12 +114,17 @@ impl Off {
         }
     }
 
-    /// Fails if another node reaches stead on this one, which is then only cut off from the leader.
-    async fn ask_other_nodes(&self, session: &Session) -> Result<(), Error> {
+    async fn find_observers(&self, session: &Session) -> Result<Observers, Error> {
         let nodes = list_nodes(session).await?;
-        let Some(address) = kubelet_addresses(&nodes).get(&self.name).map(SocketAddr::ip) else {
-            return Ok(());
-        };
+        let address = kubelet_addresses(&nodes).get(&self.name).map(SocketAddr::ip);
+        let observers = nodes.iter().filter(|node| nodes::is_ready(node) && !nodes::is_silent(node));
+        let observers = observers.map(|node| objects::name(&node.metadata)).filter(|node| *node != self.name);
+        Ok(address.map(|address| (address, observers.map(str::to_owned).collect())))
+    }
+
+    /// Fails if another node reaches stead on this one.
+    async fn ask_other_nodes(&self, session: &Session, observers: Observers) -> Result<(), Error> {
+        let Some((address, observers)) = observers else { return Ok(()) };
         let ask = async |observer: &str| {
             let url = Url::new(format!("/api/v1/nodes/{}/proxy/presence/{address}", segment(observer)));
             // A node that does not respond, or whose release lacks the path, has no say.
@@ -106,10 +132,8 @@ impl Off {
             let presence = serde_json::from_value(response).ok()?;
             Some(Observation { observer: observer.to_owned(), node: self.name.clone(), presence })
         };
-        let observers = nodes.iter().filter(|node| nodes::is_ready(node) && !nodes::is_silent(node));
-        let observers = observers.map(|node| objects::name(&node.metadata)).filter(|node| *node != self.name);
-        let observations: Vec<Observation> =
-            join_all(observers.map(ask)).await.into_iter().flatten().collect();
+        let queries = Vec::from_iter(observers.iter().map(String::as_str).map(ask));
+        let observations: Vec<Observation> = join_all(queries).await.into_iter().flatten().collect();
         let decision = takeover::decide(&Takeover {
             lost: &BTreeSet::from([self.name.clone()]),
             // With this command, the user vouches for the pods of a machine on which stead has stopped.

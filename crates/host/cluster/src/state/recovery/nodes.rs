@@ -30,23 +30,40 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The address of each node's kubelet API.
+pub(super) type Addresses = BTreeMap<String, SocketAddr>;
+
 /// Returns the Nodes, or `None` if the API is unavailable.
 pub(super) async fn list(instance: &Instance) -> Option<Vec<Node>> {
     let api = Api::<Node>::all(cli::client(&instance.kubeconfig()).await.ok()?);
     Some(timeout(LIST_TIMEOUT, api.list(&ListParams::default())).await.ok()?.ok()?.items)
 }
 
-/// Returns the addresses of the nodes' kubelet APIs: from the API, or else as this server last saw them.
-pub(super) async fn addresses(instance: &Instance) -> Result<BTreeMap<String, SocketAddr>> {
-    match list(instance).await {
-        Some(nodes) => Ok(kubelet_addresses(&nodes)),
-        None => instance.node_addresses(),
-    }
+/// Returns the addresses of the nodes' kubelet APIs, and the results of `probe` for them. They are from the API, or
+/// else as this server last saw them. In that case the probe overlaps with the wait for the API.
+pub(super) async fn probe_addresses<P: Future>(
+    instance: &Instance,
+    probe: impl Fn(Addresses) -> P,
+) -> Result<(Addresses, Vec<P::Output>)> {
+    let wait = async {
+        let addresses = match list(instance).await {
+            Some(nodes) => kubelet_addresses(&nodes),
+            None => instance.node_addresses()?,
+        };
+        Ok((addresses.clone(), addresses))
+    };
+    cli::probe_during(wait, || saved_addresses(instance), probe).await
+}
+
+/// Returns the addresses as this server last saw them, after the pause that separates two probes.
+pub(super) async fn saved_addresses(instance: &Instance) -> Option<Addresses> {
+    sleep(POLL_INTERVAL).await;
+    instance.node_addresses().ok()
 }
 
 /// Returns the names of the nodes on which stead runs.
-pub(super) async fn find_running(nodes: &[Node]) -> BTreeSet<String> {
-    let probes = kubelet_addresses(nodes).into_iter().map(async |(name, kubelet)| {
+pub(super) async fn find_running(nodes: Addresses) -> BTreeSet<String> {
+    let probes = nodes.into_iter().map(async |(name, kubelet)| {
         let presence = presence::probe(Target { kubelet, is_member: false }).await;
         (presence == Presence::Running).then_some(name)
     });

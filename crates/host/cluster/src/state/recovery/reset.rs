@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result, bail, ensure};
 use datadir::Instance;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use plan_core::nodes::kubelet_addresses;
 use plan_core::takeover::competing_epochs;
 use stead_api::change::ChangePlan;
 use stead_console::{Consent, Out, gate, outln};
 
 use super::commands::{has_quorum, replace, server_record, take_store};
 use super::rebuild::Rebuild;
-use super::snapshots::{self, Trigger};
+use super::snapshots::{self, Contents, Trigger};
 use super::{nodes, peers, plan, salvage, space, standing};
 use crate::state::flags::Backend;
 use crate::state::record::StoreRecord;
@@ -82,28 +84,60 @@ pub(in crate::state) async fn choose(instance: &Instance, node: &str, yes: bool)
     Ok(())
 }
 
-/// Resets the state without checking the other servers, and returns their names.
-pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result<Vec<String>> {
-    space::check(instance)?;
-    let (exclusive, record) = take_store(instance).await?;
-    let mut contents = salvage::read(instance, &record).await.with_context(|| {
+/// The state that a reset replaces.
+struct Previous {
+    contents: Contents,
+    /// The nodes besides this one.
+    others: Vec<Node>,
+    /// The epochs of the competing states that a choice gives up.
+    discarded: Vec<u64>,
+    saved_at: Timestamp,
+}
+
+/// Reads this server's state, and saves it as a snapshot.
+async fn save_previous(
+    instance: &Instance,
+    record: &StoreRecord,
+    local: &str,
+    purpose: Purpose,
+) -> Result<Previous> {
+    let contents = salvage::read(instance, record).await.with_context(|| {
         let restore = instance.command("store restore");
         format!("cannot read this server's state, so reset another server or run `{restore}`")
     })?;
-    let local = instance.node_name()?.unwrap_or_default();
     let mut others = plan::nodes(&contents);
-    others.retain(|node| node.metadata.name.as_ref() != Some(&local));
+    others.retain(|node| node.metadata.name.as_deref() != Some(local));
     let mut discarded = Vec::new();
     if purpose == Purpose::Choice {
         discarded.extend(record.competitor.iter().flat_map(|competitor| competitor.state.epochs()));
         discarded.extend(others.iter().filter_map(competing_epochs).flatten());
         ensure!(!discarded.is_empty(), NO_COMPETITOR);
     }
-    let now = Timestamp::now();
+    let saved_at = Timestamp::now();
     // The reset deletes the store, so this snapshot is the only way back. The reset stops if it cannot be saved.
-    snapshots::save(instance, &contents, Trigger::Replaced, now)?;
+    snapshots::save(instance, &contents, Trigger::Replaced, saved_at)?;
+    Ok(Previous { contents, others, discarded, saved_at })
+}
+
+/// Resets the state without checking the other servers, and returns their names.
+pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result<Vec<String>> {
+    space::check(instance)?;
+    let (exclusive, record) = take_store(instance).await?;
+    let local = instance.node_name()?.unwrap_or_default();
+    let reading = async {
+        let previous = save_previous(instance, &record, &local, purpose).await?;
+        let addresses = kubelet_addresses(&previous.others);
+        anyhow::Ok((previous, addresses))
+    };
+    let saved = || async {
+        let mut addresses = nodes::saved_addresses(instance).await?;
+        addresses.remove(&local);
+        Some(addresses)
+    };
+    let (previous, rounds) = cli::probe_during(reading, saved, nodes::find_running).await?;
+    let Previous { mut contents, discarded, saved_at: now, .. } = previous;
     let config = record.state.successor(contents.revision, &discarded);
-    let mut running = nodes::find_running(&others).await;
+    let mut running: BTreeSet<String> = rounds.into_iter().flatten().collect();
     if record.competitor.is_some() {
         // Their pods must stop first, even if a firewall closes their kubelet ports.
         running.extend(

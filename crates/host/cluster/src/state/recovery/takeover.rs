@@ -29,22 +29,30 @@ pub async fn check(instance: &Instance, lost: &BTreeSet<String>, force: bool) ->
     if let Some(competitor) = &record.competitor {
         return Err(anyhow!(competitor.explain(instance)));
     }
-    let known = nodes::addresses(instance).await?.into_iter();
-    let mut targets: BTreeMap<String, Target> =
-        known.map(|(name, kubelet)| (name, Target { kubelet, is_member: false })).collect();
-    let mut other_members = BTreeSet::new();
-    for member in
-        record.shared.iter().flat_map(|shared| &shared.members).filter(|member| member.name != local)
-    {
-        let port = targets.get(&member.name).map_or(0, |target| target.kubelet.port());
-        let kubelet = SocketAddr::new(member.address, port);
-        targets.insert(member.name.clone(), Target { kubelet, is_member: true });
-        other_members.insert(member.name.clone());
-    }
-    // The check of a quorum that does not exist takes long.
-    let quorum = async { !other_members.is_subset(lost) && commands::has_quorum(instance, &record).await };
-    let observing = presence::observe(instance, &local, &targets, |node| lost.contains(node));
-    let (has_quorum, observations) = tokio::join!(quorum, observing);
+    let members = record.shared.iter().flat_map(|shared| &shared.members);
+    let members = Vec::from_iter(members.filter(|member| member.name != local));
+    let other_members: BTreeSet<String> = members.iter().map(|member| member.name.clone()).collect();
+    let to_targets = |known: nodes::Addresses| {
+        let mut targets: BTreeMap<String, Target> =
+            known.into_iter().map(|(name, kubelet)| (name, Target { kubelet, is_member: false })).collect();
+        for member in &members {
+            let port = targets.get(&member.name).map_or(0, |target| target.kubelet.port());
+            let kubelet = SocketAddr::new(member.address, port);
+            targets.insert(member.name.clone(), Target { kubelet, is_member: true });
+        }
+        targets
+    };
+    let observe = async |known: nodes::Addresses| {
+        let targets = to_targets(known);
+        // The check of a quorum that does not exist takes long.
+        let quorum =
+            async { !other_members.is_subset(lost) && commands::has_quorum(instance, &record).await };
+        tokio::join!(quorum, presence::observe(instance, &local, &targets, |node| lost.contains(node)))
+    };
+    let (known, rounds) = nodes::probe_addresses(instance, observe).await?;
+    let targets = to_targets(known);
+    let has_quorum = rounds.last().is_some_and(|(has_quorum, _)| *has_quorum);
+    let observations = Vec::from_iter(rounds.into_iter().flat_map(|(_, observations)| observations));
     let request =
         Takeover { lost, force, other_members: &other_members, has_quorum, observations: &observations };
     let decision = takeover::decide(&request);
