@@ -3,6 +3,7 @@
 //! A task that needs both kinds of lock takes those of its [`transfers`] before those of its volumes' [`placement`],
 //! each in the order of the PVCs' names.
 
+mod checks;
 mod execute;
 mod images;
 mod kept;
@@ -47,6 +48,7 @@ pub(crate) struct Shared {
     /// Held while the copies of a volume are read and changed.
     placements: Locks<String, ()>,
     survey_needed: Arc<Notify>,
+    early_checks: checks::EarlyChecks,
 }
 
 impl Shared {
@@ -61,6 +63,7 @@ impl Shared {
             transfers: Locks::new(),
             placements: Locks::new(),
             survey_needed: Arc::default(),
+            early_checks: checks::EarlyChecks::default(),
         }
     }
 

@@ -107,6 +107,7 @@ async fn survey(cx: &Context, tracked: &watch::Sender<BTreeSet<String>>) -> bool
         }
     }
     super::standby::commit::after_listing(cx, &listings).await;
+    cx.moves.early_checks.start(&cx.nodes, &cx.informers.world(), &listings);
     let is_tracked = |listed: &&Listed| listed.copy.replica.is_some() || listed.copy.placement.is_some();
     let listed = listings.values().flat_map(BTreeMap::values);
     tracked.send_replace(listed.filter(is_tracked).map(|listed| listed.volume.clone()).collect());

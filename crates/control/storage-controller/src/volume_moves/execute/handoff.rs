@@ -4,11 +4,9 @@ use std::collections::BTreeSet;
 
 use futures::FutureExt;
 use futures::future::{join, join_all, try_join_all};
-use node_rpc::{receive, send};
 use plan_core::World;
 use plan_core::fencing::is_lost;
 use plan_core::objects::name;
-use storage_plan::change_tracking::Damage;
 use storage_plan::placement::{DiskStep, Obstacle, Placement};
 use storage_plan::volume_move::{MoveError, MovePhase, Step, VolumeMove, VolumeMoveExt, fail, promotion};
 use tokio_util::sync::CancellationToken;
@@ -128,7 +126,7 @@ impl Task<'_> {
                     .map(str::to_owned)
             };
             if let Ok(node) = chosen
-                && let Some(error) = self.find_damage(current, &volumes, &node).await?
+                && let Some(error) = self.find_damage(current, &copies_of(&sessions), &node).await?
             {
                 return self.write(&fail(current, &error.to_string(), self.cx.now())).await;
             }
@@ -156,15 +154,15 @@ impl Task<'_> {
     async fn find_damage(
         &self,
         current: &VolumeMove,
-        volumes: &[String],
+        copies: &promotion::CopiesByVolume,
         node: &str,
     ) -> Result<Option<MoveError>> {
-        let check = async |volume: &String| -> Result<Option<Damage>> {
-            let mut stream = self.cx.nodes.open(node, node_rpc::services::REPLICA_CHECK).await?;
-            send(&mut stream, volume).await?;
-            receive::<Result<_, String>>(&mut stream).await?.map_err(Error::Other)
-        };
-        let checks: Vec<_> = volumes.iter().map(check).collect();
+        let early = &self.cx.moves.early_checks;
+        let checks = Vec::from_iter(
+            copies
+                .iter()
+                .map(|(volume, copies)| early.find_damage(&*self.cx.nodes, node, volume, copies.get(node))),
+        );
         Ok(try_join_all(checks).await?.into_iter().flatten().next().map(|damage| MoveError::StandbyDamaged {
             namespace: self.reference.namespace.clone(),
             claim: current.spec.claim_name.clone(),
