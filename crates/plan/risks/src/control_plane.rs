@@ -62,9 +62,16 @@ impl ControlPlane {
     }
 }
 
+/// The steps with which a server replaces the lost ones.
+pub(crate) struct TakeoverSteps {
+    pub(crate) text: String,
+    /// Whether `stead takeover` is the only one, so that its duration is known.
+    pub(crate) is_one_command: bool,
+}
+
 /// Returns the command with which a server replaces the lost ones, if it must: because the quorum is lost, or because
 /// it is the last one, and would wait for them at its next start.
-pub(crate) fn takeover(world: &World, loss: &Loss) -> Option<String> {
+pub(crate) fn takeover(world: &World, loss: &Loss) -> Option<TakeoverSteps> {
     let control_plane = ControlPlane::after(world, loss);
     if !matches!(control_plane, ControlPlane::Electing | ControlPlane::NoQuorum(_)) {
         return None;
@@ -89,9 +96,14 @@ pub(crate) fn takeover(world: &World, loss: &Loss) -> Option<String> {
         Ok(_) => {
             let space =
                 missing_space(world, &survivor).map(|space| format!("free {space} on {survivor}, then "));
-            Some(format!("{}`stead takeover {lost}` on {survivor}", space.unwrap_or_default()))
+            let is_one_command = space.is_none();
+            let text = format!("{}`stead takeover {lost}` on {survivor}", space.unwrap_or_default());
+            Some(TakeoverSteps { text, is_one_command })
         }
-        Err(_) => Some(format!("restore the quorum on {survivor}, then fail over (docs/operate/runbook.md)")),
+        Err(_) => {
+            let text = format!("restore the quorum on {survivor}, then fail over (docs/operate/runbook.md)");
+            Some(TakeoverSteps { text, is_one_command: false })
+        }
     }
 }
 
@@ -138,11 +150,11 @@ pub(crate) fn risk(world: &World, loss: &Loss, now: Timestamp) -> Option<Risk> {
     let (data_loss, recovery) = match ControlPlane::after(world, loss) {
         ControlPlane::Unaffected => return None,
         ControlPlane::Electing => {
-            let text = format!("by hand, before the next reboot: {}", takeover(world, loss)?);
+            let text = format!("by hand, before the next reboot: {}", takeover(world, loss)?.text);
             (DataLoss::none(), Recovery::new(Mode::Manual, text))
         }
         ControlPlane::NoQuorum(_) => {
-            let recovery = Recovery::new(Mode::Manual, format!("by hand: {}", takeover(world, loss)?));
+            let recovery = Recovery::new(Mode::Manual, format!("by hand: {}", takeover(world, loss)?.text));
             (DataLoss::new(Extent::Unreplicated, "the latest writes"), recovery)
         }
         ControlPlane::Lost => match backups::of_cluster(world, loss, now) {

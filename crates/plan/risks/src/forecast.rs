@@ -24,7 +24,7 @@ use storage_plan::volume_move::{VolumeMoveSpec, moves_of};
 use crate::control_plane::{self, ControlPlane};
 use crate::loss::{Loss, is_up, local_path};
 use crate::report::Subject;
-use crate::simulation::Simulation;
+use crate::simulation::{HORIZON, Simulation};
 use crate::workload::{Member, Workload, serving_node};
 
 /// The time until a new leader runs the controllers, with the default election timeout.
@@ -192,6 +192,13 @@ impl<'w> Forecast<'w> {
             workload.pods(&simulation.world, member).into_iter().filter_map(of_pod).min()
         };
         workload.members.iter().map(of_member).collect()
+    }
+
+    /// Returns the seconds from the commands of a stage until enough members are up.
+    pub(crate) fn time_after_commands(&self, stage: Stage, workload: &Workload<'_>) -> u64 {
+        // A stage ends when the cluster has settled after its commands.
+        let commands_at = self.at(stage).now.duration_since(self.now) - HORIZON;
+        self.outage(stage, workload).unwrap_or(0).saturating_sub(commands_at.unsigned_abs().as_secs())
     }
 
     /// Returns the seconds until enough members are up, or `None` if that needs a later stage.

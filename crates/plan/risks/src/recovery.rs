@@ -8,6 +8,7 @@ use apimachinery::time::human_duration;
 use explain::Remedy;
 use plan_core::fencing::fence_timeout_of;
 use plan_core::objects::name;
+use plan_core::storage::matching::capacity;
 use storage_plan::failover::{Decision, Group, Trigger, decide};
 
 use crate::backups;
@@ -21,6 +22,13 @@ use crate::workload::Workload;
 
 const PROMOTED_MEMBER: &str = "a promoted member can override newer replicas: set stead.dev/when-node-lost to rebuild \
                                or wait";
+/// The time that `stead takeover` takes for its probes and the reset of the state.
+const TAKEOVER_TIME: Duration = Duration::from_secs(25);
+/// The assumed speed at which a node compares a standby copy with its checksums.
+const CHECKED_BYTES_PER_SECOND: u64 = 100 << 20;
+/// That check has a limit of 20 s, of which one part overlaps with the probes, and the other follows them.
+const OVERLAPPED_CHECK_TIME: Duration = Duration::from_secs(10);
+const MAX_REMAINING_CHECK_TIME: Duration = Duration::from_secs(10);
 
 struct Verdict {
     recovery: Recovery,
@@ -143,6 +151,18 @@ fn automatic(workload: &Workload<'_>, seconds: u64) -> Verdict {
     Verdict::new(recovery, None)
 }
 
+/// Returns the time from the start of `stead takeover` until the workload is in service.
+fn takeover_time(forecast: &Forecast<'_>, workload: &Workload<'_>, stage: Stage) -> Duration {
+    // The used size is not known here, and the copies share a disk.
+    let promoted =
+        workload.volumes().filter(|(_, volume)| stage == Stage::Promoted && forecast.destroys(volume));
+    let bytes =
+        promoted.map(|(_, volume)| capacity(volume).value().unsigned_abs()).fold(0, u64::saturating_add);
+    let check = Duration::from_secs(bytes / CHECKED_BYTES_PER_SECOND).saturating_sub(OVERLAPPED_CHECK_TIME);
+    let start = Duration::from_secs(forecast.time_after_commands(stage, workload));
+    TAKEOVER_TIME + check.min(MAX_REMAINING_CHECK_TIME) + start
+}
+
 /// Returns the commands with which a user brings the workload back without a restore.
 fn manual(forecast: &Forecast<'_>, workload: &Workload<'_>, others_run: bool) -> Option<Verdict> {
     let Forecast { world, loss, .. } = *forecast;
@@ -169,8 +189,14 @@ fn manual(forecast: &Forecast<'_>, workload: &Workload<'_>, others_run: bool) ->
                 group.map(|group| decide(&declared_off.world, &group, Trigger::Takeover, declared_off.now));
             !matches!(decision, Some(Decision::Promote { .. }))
         };
-        let commands = Vec::from_iter([takeover].into_iter().chain(claims.filter(is_left).map(promotion)));
-        let recovery = Recovery::new(Mode::Manual, format!("by hand: {}", commands.join(", then ")));
+        let commands =
+            Vec::from_iter([takeover.text].into_iter().chain(claims.filter(is_left).map(promotion)));
+        let mut recovery = Recovery::new(Mode::Manual, format!("by hand: {}", commands.join(", then ")));
+        if takeover.is_one_command && commands.len() == 1 {
+            let time = takeover_time(forecast, workload, stage);
+            recovery.seconds = Some(time.as_secs());
+            recovery.text += &format!(", in about {}", human_duration(time));
+        }
         return Some(Verdict::new(recovery, Some(Advice::new(ADD_SERVERS))));
     }
     let promotions = claims.map(promotion);

@@ -208,7 +208,7 @@ pub enum Mode {
 pub struct Recovery {
     /// The way.
     pub mode: Mode,
-    /// The estimated time of an automatic failover, or the duration of the last rehearsal of a restore.
+    /// The estimated time of an automatic failover or a takeover, or the duration of the last rehearsal of a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds: Option<u64>,
     /// A description.

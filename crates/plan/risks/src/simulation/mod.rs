@@ -31,7 +31,7 @@ const PLANNERS: [&dyn Planner; 10] = [
     &storage_plan::standby::StandbyPlanner,
 ];
 /// The simulated time and the number of tasks after which a pod that is still down counts as not recovering.
-const HORIZON: SignedDuration = SignedDuration::from_hours(1);
+pub(crate) const HORIZON: SignedDuration = SignedDuration::from_hours(1);
 const MAX_TASKS: usize = 100_000;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

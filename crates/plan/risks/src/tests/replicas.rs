@@ -113,7 +113,7 @@ fn failover_needs_the_control_plane() {
     assert_eq!(recovery("server worker worker", "abc", RAFT), waits);
     assert_eq!(recovery("server worker worker", "bc", PATRONI), waits);
     assert_eq!(recovery("server worker worker", "bcc", RAFT), "not affected");
-    assert_eq!(recovery("voter learner", "ab", PATRONI), "by hand: `stead takeover a` on b");
+    assert_eq!(recovery("voter learner", "ab", PATRONI), "by hand: `stead takeover a` on b, in about 25s");
     assert_eq!(recovery("voter voter witness", "ab", PATRONI), "automatically, on the other members");
 
     let mut fenced = shop("server worker", "b", "none");

@@ -211,6 +211,25 @@ fn failed_disk_fails_over_automatically_if_its_node_detects_that() {
 }
 
 #[test]
+fn time_of_a_takeover_includes_the_part_of_the_check_that_follows_the_probes() {
+    let mut cluster = Cluster::new("worker voter learner");
+    cluster.patch("Node", "/b", &annotated(LEADER, WITH_SERVERS));
+    cluster.set("blog", "b", "copied", &json!({}));
+    cluster.copy("blog", &json!({}));
+    let volume = volume_name(cluster.0.claims.get("default", "data-blog-0").unwrap()).unwrap().to_owned();
+    let seconds = ["1000Mi", "1500Mi", "4Gi"].map(|size| {
+        let patch = json!({"spec": {"capacity": {"storage": size}}});
+        cluster.patch("PersistentVolume", &format!("/{volume}"), &patch);
+        cluster.risk("blog", "node/b").recovery.seconds
+    });
+    assert_eq!(seconds, [30, 35, 40].map(Some));
+    assert_eq!(
+        cluster.risk("blog", "node/b").recovery.text,
+        "by hand: `stead takeover b` on c, in about 40s"
+    );
+}
+
+#[test]
 fn space_that_a_takeover_and_a_promotion_need_is_named() {
     let mut cluster = Cluster::new("worker voter learner");
     cluster.patch("Node", "/b", &annotated(LEADER, WITH_SERVERS));

@@ -84,7 +84,10 @@ fn nightly_takeover_promotes_shards_names_obstacles_and_can_be_undone() {
     }
     a.run("node uncordon b");
     for set in ["shards", "wiki"] {
-        a.wait_for_output(&format!("risks sts/{set} --lose node/a"), "by hand: `stead takeover a` on b\n");
+        a.wait_for_output(
+            &format!("risks sts/{set} --lose node/a"),
+            "by hand: `stead takeover a` on b, in about ",
+        );
     }
     a.run("delete secret login");
     a.wait_for_output("risks sts/wiki --lose node/a", "it needs secret/login, which does not exist");
