@@ -23,6 +23,7 @@ mod listing;
 mod parallel;
 mod priority;
 mod proof;
+pub mod removal;
 mod scan;
 pub mod scrub;
 mod stage;

@@ -214,9 +214,7 @@ impl Volumes {
             mark(&dir, operation)?;
         }
         if incoming.exists() {
-            let removed =
-                if staged.is_device() { fs::remove_file(&incoming) } else { fs::remove_dir_all(&incoming) };
-            removed.map_err(VolumeError::io("remove", &incoming))?;
+            fs_tree::removal::remove_tree(&incoming).map_err(VolumeError::io("remove", &incoming))?;
         }
         sync(&dir)
     }

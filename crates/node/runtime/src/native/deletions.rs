@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use fs_tree::removal::remove_tree;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The name prefix of directories that await deletion. Sandbox IDs never start with a dot.
@@ -37,7 +38,7 @@ impl Deletions {
             spawn(slot, vec![moved]);
             return Ok(());
         }
-        fs::remove_dir_all(dir)
+        remove_tree(dir)
     }
 
     /// Restarts the deletions that an earlier process did not finish. Call it before any other deletion. Blocks.
@@ -60,7 +61,7 @@ impl Deletions {
 fn spawn(slot: OwnedSemaphorePermit, dirs: Vec<PathBuf>) {
     tokio::task::spawn_blocking(move || {
         for dir in dirs {
-            if let Err(error) = fs::remove_dir_all(&dir)
+            if let Err(error) = remove_tree(&dir)
                 && error.kind() != ErrorKind::NotFound
             {
                 tracing::warn!("cannot delete {}: {error}; the next start retries", dir.display());
@@ -72,6 +73,8 @@ fn spawn(slot: OwnedSemaphorePermit, dirs: Vec<PathBuf>) {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::{AsFd, OwnedFd};
+
     use futures::FutureExt;
 
     use super::*;
@@ -102,6 +105,23 @@ mod tests {
             assert_eq!(names(root.path()).len(), MAX_PENDING as usize);
             assert!(deletions.wait().now_or_never().is_none());
             drop(release);
+            deletions.wait().await;
+        });
+        assert_eq!(names(root.path()), [""; 0]);
+    }
+
+    #[test]
+    fn layer_that_is_deeper_than_the_stack_is_deleted() {
+        let root = tempfile::tempdir().unwrap();
+        let layer = create_layer(root.path(), "a");
+        (0..3000).fold(fs::File::open(&layer).unwrap().into(), |dir: OwnedFd, _| {
+            rustix::fs::mkdirat(&dir, "d", rustix::fs::Mode::RWXU).unwrap();
+            fs_tree::removal::open_dir(dir.as_fd(), "d").unwrap()
+        });
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime.thread_stack_size(256 << 10).build().unwrap().block_on(async {
+            let deletions = Deletions::new(root.path().to_owned());
+            deletions.delete("a", &layer).unwrap();
             deletions.wait().await;
         });
         assert_eq!(names(root.path()), [""; 0]);

@@ -480,8 +480,11 @@ impl Sandbox {
         let (record, record_error) = (dir.join("container.json"), error.clone());
         blocking(move || cleanup::ignore_missing(fs::remove_file(record)).map_err(record_error)).await?;
         drop(cleanup_lock);
-        let remove = |dir| cleanup::ignore_missing(fs::remove_dir_all(dir));
-        blocking(move || [bundle, dir].into_iter().try_for_each(remove).map_err(error)).await?;
+        let remove = move || {
+            cleanup::ignore_missing(fs::remove_dir_all(bundle))?;
+            cleanup::ignore_missing(fs_tree::removal::remove_tree(&dir))
+        };
+        blocking(move || remove().map_err(error)).await?;
         self.containers.lock().remove(id);
         Ok(())
     }
