@@ -1,8 +1,8 @@
 //! Gives a volume the content of a packed copy. Both ways verify that copy while the pods still run.
 //!
-//! If most of the data differs, the copy is unpacked beside the volume, and the commit only exchanges the two. Otherwise
-//! the volume is *patched*. It is first packed too, by comparing its content with the pool, which stores only the
-//! difference. That packed copy is the undo journal. The commit then:
+//! If most of the data differs, the copy is unpacked beside the volume, and the commit only exchanges the two.
+//! Otherwise the volume is *patched*. It is first packed too, by comparing its content with the pool, which stores only
+//! the difference. That packed copy is the undo journal. The commit then:
 //!
 //! 1. adds the last changes to it, and makes it the volume's map;
 //! 2. moves the volume's files to `.patching`, and writes and verifies the blocks that differ;
@@ -102,7 +102,7 @@ impl Volumes {
                     volume,
                     staged,
                     &wanted,
-                    Limits::new(headroom, requester).at_most(journal_bytes),
+                    &Limits::new(headroom, requester).at_most(journal_bytes),
                 )?;
             }
             Ok(method)
@@ -128,7 +128,7 @@ impl Volumes {
         volume: &str,
         staged: &str,
         wanted: &Packed,
-        limits: Limits<'_>,
+        limits: &Limits<'_>,
     ) -> Result<(), VolumeError> {
         let dir = self.volume_dir(staged)?;
         let root = self.open_live(volume)?;
@@ -138,7 +138,7 @@ impl Volumes {
             capture.finish_verified()
         };
         let current = pack().map_err(self.unpack_error(volume))?;
-        wanted.verify(&current, &limits).map_err(self.unpack_error(staged))?;
+        wanted.verify(&current, limits).map_err(self.unpack_error(staged))?;
         current.write(&dir.join(BASE_MAP)).map_err(self.unpack_error(staged))
     }
 

@@ -38,8 +38,8 @@ pub(super) fn pieces(runs: &[u64], limit: u64) -> impl Iterator<Item = (Range<u6
     })
 }
 
-/// Returns the first `end` blocks of `new` whose addresses differ from those in `old`, as holes and as pieces of at most
-/// `limit` stored blocks, each with the address of its first block.
+/// Returns the first `end` blocks of `new` whose addresses differ from those in `old`, as holes and as pieces of at
+/// most `limit` stored blocks, each with the address of its first block.
 pub(super) fn differences(old: &[u64], new: &[u64], end: u64, limit: u64) -> Vec<(Range<u64>, u64)> {
     let mut old = Cursor::new(old);
     let mut new = Cursor::new(new);
