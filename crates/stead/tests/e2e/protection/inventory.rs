@@ -100,7 +100,9 @@ fn two_pods_of_a_deployment_write_to_its_volume_only_on_request() {
     stead.run("rollout status app");
     until("the old pod has ended", || stead.run("get pods -l app=app -o name").lines().count() == 1);
     assert_eq!(stead.shell("deploy/app", "tail -n 2 /data/log | xargs").trim(), "+3 -1");
-    Guide::open("backup/protect.md").shell(&stead, "stead status -n default | grep -o 'stead patch.*' | sh");
+    let status = healthy_status(&stead, "-n default");
+    let advice = status.lines().find_map(|line| Some(&line[line.find("stead patch")?..]));
+    Guide::open("backup/protect.md").shell(&stead, advice.unwrap_or_else(|| panic!("no advice in {status}")));
     assert_eq!(stead.field("deploy/app", ".spec.strategy.type"), "Recreate");
     assert!(!findings(&stead, "").concat().contains("Recreate"));
 }
