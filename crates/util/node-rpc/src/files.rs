@@ -25,8 +25,8 @@ pub const PROTOCOL: &str = "stead-volume-files/1";
 pub const RESOURCE: &str = "volumefiles";
 /// The maximum length of a [`Message::Data`].
 pub const MAX_DATA_BYTES: usize = 256 << 10;
-/// The maximum length of a path (`PATH_MAX` without the terminator).
-const MAX_PATH_BYTES: usize = 4095;
+/// The maximum length of a path, which is that of a snapshot and a backup.
+const MAX_PATH_BYTES: usize = 64 << 10;
 /// The maximum length of one name in a path (`NAME_MAX`).
 const MAX_NAME_BYTES: usize = 255;
 

@@ -14,7 +14,7 @@ use super::{MAX_DATA_BYTES, is_normal, text_or_bytes};
 const MIN_PART_BYTES: u64 = 256;
 /// The limits of a query, which keep it within a frame even if every byte of its paths is escaped.
 const MAX_PARTS: usize = 4096;
-const MAX_QUERY_PATH_BYTES: usize = 96 << 10;
+const MAX_QUERY_PATH_BYTES: usize = 64 << 10;
 
 /// The BLAKE2b hash of a part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,6 +33,20 @@ fn written_bytes() -> u64 {
 }
 
 #[test]
+fn file_with_a_path_beyond_path_max_is_restored() {
+    let live = Live::with(&[("photo", "1")]);
+    crate::tree::nest(&live.data, 700);
+    let path = ("deeper/".repeat(700) + "row").into_bytes();
+    let root = fs_tree::Target::open(&live.data).unwrap();
+    root.create(&path, &fs_tree::entry::EntryKind::File(0)).unwrap().unwrap().write_all_at(b"42", 0).unwrap();
+    let copy = live.copy();
+    root.remove(&path).unwrap();
+    stage(&live.volumes, "", Purpose::Restore, copy).unwrap().commit(|| Ok(())).unwrap();
+    assert_eq!(std::io::read_to_string(root.open_to_read(&path).unwrap()).unwrap(), "42");
+    fs_tree::removal::remove_tree(&live.data).unwrap();
+}
+
+#[test]
 fn only_files_that_differ_are_staged_and_undone() {
     const FILE_BYTES: u64 = 10_000;
     let content = "x".repeat(FILE_BYTES as usize);
