@@ -34,6 +34,9 @@ pub struct ClaimRecord {
     /// Whether it belonged to a pod, so that its data was meant to be temporary.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ephemeral: bool,
+    /// Whether a restore had marked it, and had not finished.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub marked: bool,
 }
 
 impl ClaimRecord {
@@ -53,6 +56,7 @@ impl ClaimRecord {
             labels,
             annotations,
             ephemeral,
+            marked: annotation(meta, HOLD).is_some(),
         }
     }
 }
@@ -72,7 +76,8 @@ pub fn released_at(volume: &PersistentVolume) -> Option<Timestamp> {
 /// Returns the write that makes the record on a PVC's volume current, unless it is.
 pub fn update(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Action> {
     let record = ClaimRecord::of(claim);
-    let is_needed = record.ephemeral || !record.labels.is_empty() || !record.annotations.is_empty();
+    let is_needed =
+        record.ephemeral || record.marked || !record.labels.is_empty() || !record.annotations.is_empty();
     let text = Some(json!(record).to_string()).filter(|text| is_needed && text.len() <= MAX_BYTES);
     (annotation(&volume.metadata, ANNOTATION) != text.as_deref()).then(|| {
         let patch = json!({"metadata": {"uid": volume.metadata.uid, "annotations": {ANNOTATION: text}}});

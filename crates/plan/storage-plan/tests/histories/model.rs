@@ -93,6 +93,8 @@ pub(crate) struct Model {
     pub(crate) forks: Vec<Timestamp>,
     /// A deliberate bug: all copies appear to be of the current volume, which has never forked.
     pub(crate) hides_lineages: bool,
+    /// Whether an unfinished restore has marked the PVCs.
+    pub(crate) is_marked: bool,
     standby: Option<(Version, Write)>,
     names: usize,
 }

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use storage_plan::copies::list::CopyList;
 use storage_plan::copies::{Lineage, Role};
 use storage_plan::group::SNAPSHOT_LABEL;
+use storage_plan::restore::HOLD;
 use storage_plan::restore::choice::{Members, Subject};
 
 use crate::model::{Kept, Model, NODES, REPOSITORY, claim_name};
@@ -82,8 +83,11 @@ impl Model {
             add_set(&mut world, self.replicas);
         }
         for (ordinal, volume) in &self.volumes {
-            let metadata =
+            let mut metadata =
                 json!({"creationTimestamp": volume.created, "annotations": {BIND_COMPLETED: "yes"}});
+            if self.is_marked {
+                metadata["annotations"][HOLD] = "shop/cancelled".into();
+            }
             let claim = json!({"metadata": metadata, "spec": {"volumeName": volume.name}});
             add(&mut world, "PersistentVolumeClaim", &claim_name(*ordinal), claim);
             if volume.was_restored {

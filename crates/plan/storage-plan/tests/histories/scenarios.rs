@@ -1,9 +1,10 @@
 //! Histories whose choice and warnings are known.
 
 use jiff::{SignedDuration, Timestamp};
+use plan_core::storage::claim_record::ClaimRecord;
 use storage_plan::copies::Role;
 use storage_plan::restore::choice::source::{Objects, combine};
-use storage_plan::restore::choice::{Refusal, Request, choose, warn_of_better};
+use storage_plan::restore::choice::{Refusal, Request, choose, newer_if_named, warn_of_better};
 
 use crate::model::Event::*;
 use crate::model::{Model, NODES, REPOSITORY};
@@ -43,6 +44,40 @@ fn rebuilt_replica_does_not_stand_for_its_set_after_that_was_deleted_and_restore
     let model = Model::after(2, &[Snapshot, Rebuild(1), BackUp, Delete, Restore]);
     let at = time_of(&model, "b005").map(|time| time - SignedDuration::from_mins(1));
     assert_eq!(outcome(&model, &Request { at, ..Request::default() }), "s003, not pv002");
+}
+
+#[test]
+fn pvc_that_a_cancelled_restore_has_left_is_not_the_data_of_a_deleted_workload() {
+    for (is_marked, expected) in [(false, "current, not pv001"), (true, "pv001")] {
+        let mut model = Model::after(1, &[BackUp, Recreate]);
+        model.replicas = 0;
+        model.is_marked = is_marked;
+        assert_eq!(proposal(&model), expected);
+    }
+}
+
+#[test]
+fn deleted_volume_that_a_restore_never_filled_is_not_a_copy() {
+    for (marked, has_history, is_offered) in [(true, false, false), (true, true, true), (false, false, true)]
+    {
+        let mut model = Model::after(1, &[BackUp, Recreate, Delete]);
+        let last = &mut model.kept.last_mut().unwrap().copy;
+        let name = last.name.clone();
+        last.version.position.take_if(|_| !has_history);
+        last.deleted_claim = Some(Box::new(ClaimRecord { marked, ..ClaimRecord::default() }));
+        let proposal = proposal(&model);
+        assert!(if is_offered { proposal.contains(&name) } else { proposal == "pv001" }, "{proposal}");
+    }
+}
+
+#[test]
+fn restore_that_was_cancelled_between_two_deleted_volumes_does_not_continue_from_a_backup_unasked() {
+    let mut model = Model::after(2, &[BackUp, Recreate]);
+    model.kept.retain(|kept| kept.copy.name != "pv001");
+    model.is_marked = true;
+    let chosen = model.choose(&Request::default()).unwrap().chosen.unwrap();
+    let hazard = newer_if_named(&model.subject().unwrap(), &Request::default(), &chosen).unwrap();
+    assert!(hazard.message.contains("it has only pvc/data-db-1"), "{hazard:?}");
 }
 
 #[test]

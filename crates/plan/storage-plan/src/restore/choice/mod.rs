@@ -178,11 +178,12 @@ pub fn warn_of_better(subject: &Subject, request: &Request<'_>, time: Timestamp)
     warnings
 }
 
-/// Returns the hazard of continuing a group that has lost volumes from the state that [`choose`] has proposed, if the
-/// user could name a newer one.
+/// Returns the hazard of continuing a group that has lost volumes, or whose restore is unfinished, from the state that
+/// [`choose`] has proposed, if the user could name a newer one.
 pub fn newer_if_named(subject: &Subject, request: &Request<'_>, chosen: &State) -> Option<Hazard> {
     let wants_latest_in_place = request.at.is_none() && request.purpose == Purpose::InPlace;
-    if !wants_latest_in_place || !request.from.is_empty() || !subject.has_lost_data() {
+    if !wants_latest_in_place || !request.from.is_empty() || !(subject.has_lost_data() || subject.is_marked())
+    {
         return None;
     }
     passed_over::with_caveat(subject, &candidates(subject, request), chosen)

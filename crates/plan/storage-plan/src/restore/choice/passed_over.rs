@@ -30,8 +30,10 @@ pub(super) fn unreadable(subject: &Subject) -> Vec<String> {
 pub(super) fn with_caveat(subject: &Subject, states: &[State], chosen: &State) -> Option<Hazard> {
     let is_usable = |state: &&State| state.obstacle.is_none() && state.cluster.is_none();
     let is_rival = |state: &&State| !state.standing.is_discarded && state.is_newer_than(chosen);
-    // A part of a group cannot replace a state of the whole.
-    let is_whole = |state: &&State| chosen.copies.keys().all(|claim| state.copies.contains_key(claim));
+    // A part of a group cannot replace a state of the whole, unless a restore has taken the rest from the trash.
+    let is_whole = |state: &&State| {
+        chosen.copies.keys().all(|claim| state.copies.contains_key(claim) || subject.claims[claim].is_marked)
+    };
     let newer = states.iter().filter(is_usable).filter(is_whole).find(is_rival)?;
     let message = format!(
         "{} has lost volumes, and {newer} is newer than {chosen}, but {}",

@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use plan_core::World;
+use plan_core::holds::held_by;
 use plan_core::objects::{is_terminating, label, name, uid};
 use plan_core::snapshots::types::VolumeSnapshot;
 use plan_core::snapshots::{self, work};
+use plan_core::storage::claim_record;
 use plan_core::storage::matching::{is_bound, volume_name, volume_of};
 use plan_core::storage::provisioner::{PROVISIONER, is_provisioned_by_stead};
 
 use super::Members;
 use crate::copies::list::{CopyList, ListedCopy};
-use crate::copies::{CopyName, Lineage, Origin, Position, Role, Version, Versions, in_order};
+use crate::copies::{CopyName, Lineage, Origin, Position, Role, StoredCopy, Version, Versions, in_order};
 use crate::group::SNAPSHOT_LABEL;
 use crate::group::snapshot::versions;
 
@@ -60,6 +62,8 @@ pub struct Claim {
     pub(super) is_external: bool,
     /// Whether a Restore has replaced the data of its current volume.
     pub(super) was_restored: bool,
+    /// Whether an unfinished restore has marked it, so that its volume may be empty or from another time.
+    pub(super) is_marked: bool,
 }
 
 /// A GroupSnapshot, or a VolumeSnapshot that is in none.
@@ -198,10 +202,11 @@ impl Subject {
         self.claims.values().filter_map(|claim| claim.lineage_of(claim.last_volume()?).forked_at()).max()
     }
 
-    /// Returns whether all PVCs that the group needs exist.
+    /// Returns whether all PVCs that the group needs exist, and have valid data.
     pub(super) fn has_all_claims(&self) -> bool {
         let exists = |claim: &Claim| claim.volume.is_some();
         self.claims.values().any(exists)
+            && !self.is_marked()
             && self.claims.values().all(|claim| exists(claim) || !claim.is_required)
     }
 
@@ -209,6 +214,11 @@ impl Subject {
     pub(super) fn has_lost_data(&self) -> bool {
         let is_stopped = self.claims.values().all(|claim| !claim.is_required);
         self.claims.values().any(|claim| claim.is_gone() && (claim.is_required || is_stopped))
+    }
+
+    /// Returns whether a restore of the group is unfinished.
+    pub(super) fn is_marked(&self) -> bool {
+        self.claims.values().any(|claim| claim.is_marked)
     }
 
     pub(super) fn was_restored(&self) -> bool {
@@ -235,9 +245,17 @@ impl Subject {
     }
 }
 
-fn read_claim(world: &World, members: &Members, claim_name: &str, list: CopyList) -> Claim {
+/// Returns whether a copy is the volume of a PVC that a restore created, and that was deleted before it was filled.
+fn is_placeholder(world: &World, copy: &StoredCopy) -> bool {
+    let retained = || claim_record::of_volume(world.volumes.get("", &copy.name)?);
+    let has_history = copy.version.position.is_some() || !copy.version.lineage.is_empty();
+    !has_history && copy.deleted_claim.as_deref().cloned().or_else(retained).is_some_and(|claim| claim.marked)
+}
+
+fn read_claim(world: &World, members: &Members, claim_name: &str, mut list: CopyList) -> Claim {
     let bound = world.claims.get(&members.namespace, claim_name).filter(|claim| is_bound(claim));
     let volume = bound.and_then(|claim| volume_name(claim));
+    list.items.retain(|item| Some(&*item.copy.name) == volume || !is_placeholder(world, &item.copy));
     let was_restored = volume.is_some_and(|volume| {
         let is_replaced = |name: &str| CopyName::matches(name, volume, Origin::Replaced);
         let mut restores = world.restores.iter().filter(|restore| restore.status.replaced);
@@ -255,6 +273,7 @@ fn read_claim(world: &World, members: &Members, claim_name: &str, list: CopyList
         is_required: bound.is_some() || members.claims.contains(claim_name),
         is_external: object.is_some_and(|volume| !is_provisioned_by_stead(volume)),
         was_restored,
+        is_marked: bound.is_some_and(|claim| held_by(claim).is_some()),
     }
 }
 
