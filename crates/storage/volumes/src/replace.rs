@@ -45,7 +45,7 @@ pub enum ReplaceStep {
     StageSnapshot(String),
     /// Take it out of the trash.
     StageTrashed,
-    /// Have the commit take this deleted volume from the trash. It fails if the data would have to be copied.
+    /// Have the commit take this deleted volume from the trash. It fails if the data should be copied instead.
     StageDeleted(String),
     /// Exchange its data with the PV's, and move it to the trash. One that a user has moved there is taken out first.
     Commit {
@@ -91,7 +91,9 @@ impl Volumes {
                 self.target_disk(staged)?.prepare_exchange(volume, &staged.name, requester)
             }
             ReplaceStep::StageDeleted(name) => {
-                self.target_disk(staged)?.reserve_deleted(volume, staged, name)
+                let disk = self.target_disk(staged)?;
+                let available = disk.space()?.available.saturating_sub(disk.headroom()?);
+                disk.reserve_deleted(volume, staged, name, available)
             }
             ReplaceStep::Trash => {
                 self.end_reservation(staged)?;

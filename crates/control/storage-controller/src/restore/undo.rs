@@ -29,7 +29,7 @@ impl Job {
         self.fetch(target, trashed, nodes, None).await
     }
 
-    /// Returns whether the commit will rename a deleted volume on the target's node, so that it needs no copy.
+    /// Returns whether the commit will rename a deleted volume on the target's node, which has no room for a copy.
     pub(super) async fn reserve_deleted(&self, target: &Target, name: &str) -> bool {
         let step = ReplaceStep::StageDeleted(name.to_owned());
         !self.restore.is_copy() && matches!(self.request(target, step).await, Ok(Ok(())))

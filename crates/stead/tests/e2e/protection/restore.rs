@@ -1,10 +1,11 @@
 //! `stead protect`, and the copies that `stead restore` chooses.
 
 use jiff::Timestamp;
+use serde_json::json;
 
 use super::{add_editor, assert_contains, deploy, expect_findings, expect_log, output_of};
 use crate::backups::OffsiteStorage;
-use crate::harness::{Hosts, Stead, kill_daemon_and_pods, until};
+use crate::harness::{Disk, Hosts, Stead, kill_daemon_and_pods, until};
 
 #[test]
 #[ignore = "needs root"]
@@ -60,16 +61,14 @@ fn editor_protects_a_namespace_and_restores_from_each_kind_of_copy() {
     stead.run("restore app --to-namespace copy --yes");
     expect_log(&stead, "deploy/app -n copy", "snapshot 1-1-1");
 
-    let file_identity = || stead.shell("deploy/app", "stat -c %i /data/log");
-    let written = file_identity();
     for (deleted, text) in [("deploy/app", "kept"), ("deploy/app pvc/app", "trash")] {
         write(text);
         stead.run(&format!("delete {deleted} --cascade=foreground"));
         run("restore app --yes");
         expect_log(&stead, "deploy/app", &format!("{text} 1-1-1"));
     }
-    assert_eq!(file_identity(), written, "the deleted volume is renamed, not copied");
-    assert_contains(&run("restore app --dry-run"), "from snapshot manual");
+    // That volume is newer than the snapshot and the backup.
+    assert_contains(&run("restore app --dry-run"), "from volume");
     let listed = stead.run("backup ls -n default");
     let backup = listed.lines().last().and_then(|line| line.split(' ').next()).expect("an ID");
     run(&format!("restore app --from {backup} --yes"));
@@ -81,6 +80,56 @@ fn editor_protects_a_namespace_and_restores_from_each_kind_of_copy() {
     stead.run("backup create -n default");
     run("restore app --yes");
     expect_log(&stead, "deploy/app", "left 1-1-1");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn deleted_volume_that_does_not_fit_twice_is_renamed() {
+    let disk = Disk::new("256m");
+    let stead = Stead::start_in(disk.path(), "restore-renamed", &["busybox"], &[]);
+    deploy(&stead, "sts/db", "1");
+    stead.shell("db-0", "dd if=/dev/urandom of=/data/table bs=1M count=140 2>/dev/null");
+    let describe = || stead.shell("db-0", "stat -c %i /data/table; md5sum /data/table");
+    let expected = describe();
+    let volume = stead.field("pvc/data-db-0", ".spec.volumeName");
+    stead.run("scale sts/db --replicas=0");
+    stead.run("delete pvc/data-db-0");
+    stead.wait("delete", &format!("pv/{volume}"));
+    stead.run("restore pvc/data-db-0 --yes");
+    stead.run("scale sts/db --replicas=1");
+    stead.wait_for_pod_ready("db-0");
+    assert_eq!(describe(), expected);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn empty_pvc_of_a_cancelled_restore_is_never_taken_for_the_data() {
+    let offsite = OffsiteStorage::new();
+    let stead = Stead::start("restore-cancelled", &["busybox"]);
+    deploy(&stead, "sts/db", "1");
+    stead.run(&offsite.backup_command("create", "--init -n default"));
+    let node = stead.field("pod/db-0", ".spec.nodeName");
+    // A restore leaves such a PVC if it is cancelled before the exchange.
+    let annotations =
+        json!({"stead.dev/restoring": "default/cancelled", "volume.kubernetes.io/selected-node": node});
+    let placeholder = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "data-db-0", "annotations": annotations},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}});
+    for (text, is_deleted) in [("first", false), ("second", true)] {
+        stead.shell("db-0", &format!("echo {text} >/data/log"));
+        let delete_claim = || {
+            let volume = stead.field("pvc/data-db-0", ".spec.volumeName");
+            stead.run("delete pvc/data-db-0");
+            stead.wait("delete", &format!("pv/{volume}"));
+        };
+        stead.run("delete sts/db --cascade=foreground");
+        delete_claim();
+        stead.apply(&placeholder.to_string());
+        stead.wait("jsonpath={.status.phase}=Bound", "pvc/data-db-0");
+        is_deleted.then(delete_claim);
+        stead.run("restore db --yes");
+        expect_log(&stead, "db-0", &format!("{text} 1-1-1"));
+    }
 }
 
 #[test]

@@ -1,4 +1,6 @@
-//! Gives a volume the data of its PVC's deleted volume, without a copy.
+//! Gives a volume the data of its PVC's deleted volume, if the disk has no room for a copy.
+//!
+//! A copy is preferred, because the deleted volume is usually the newest state to which a later restore can return.
 //!
 //! Staging only *reserves* the entry in the trash, with a link that names the staged volume. The entry then does not
 //! expire, and is still listed, so a restore can be repeated or cancelled. The commit renames it to the staged volume,
@@ -18,18 +20,23 @@ use crate::record::{self, RECORD_FILE};
 use crate::trash::{self, RESERVED, rename_no_replace};
 use crate::{TrashedVolume, VolumeError, VolumeSpec, Volumes, stored, tree};
 
+/// A copy may take this fraction of the free space. Several volumes are staged at once, and each needs some reserve.
+const COPY_SHARE: u64 = 4;
+
 /// Returns the staged volume for which the volume in `dir` is reserved.
 fn reserved_for(dir: &Path) -> Result<Option<String>, VolumeError> {
     Ok(stored::read_link(&dir.join(RESERVED), |name| Some(name.to_owned()))?.intact())
 }
 
 impl Volumes {
-    /// Reserves the last deletion of the volume `name` on this disk. Fails if that cannot simply replace `volume`.
+    /// Reserves the last deletion of the volume `name` on this disk. Fails if that cannot simply replace `volume`, or
+    /// if `available` bytes are enough for a copy.
     pub(super) fn reserve_deleted(
         &self,
         volume: &str,
         staged: &VolumeSpec,
         name: &str,
+        available: u64,
     ) -> Result<(), VolumeError> {
         if stored::exists(&self.volume_dir(&staged.name)?)? {
             return Ok(());
@@ -45,8 +52,11 @@ impl Volumes {
             && has_plain_content(&entry.dir)?
             && spec.has_same_storage(staged)
             && self.read_record(volume)?.is_some();
-        let is_free = !entry.is_held()? && reserved_for(&entry.dir)?.is_none_or(|other| other == staged.name);
-        if !(is_own_volume && can_be_renamed && is_free) {
+        let is_needed = match reserved_for(&entry.dir)? {
+            Some(other) => other == staged.name,
+            None => self.used_in_trash(&entry) > available / COPY_SHARE,
+        };
+        if !(is_own_volume && can_be_renamed && is_needed) || entry.is_held()? {
             return Err(unusable());
         }
         trash::record_first_deletion(&entry.dir, entry.deleted_at)?;

@@ -28,8 +28,9 @@ fn step(volumes: &Volumes, staged: VolumeSpec, step: ReplaceStep) -> Result<(), 
     volumes.replace(&ReplaceRequest { volume: "new".into(), staged, step }, None, &NoWriters)
 }
 
-fn stage(volumes: &Volumes, staged: VolumeSpec) -> Result<(), VolumeError> {
-    step(volumes, staged, ReplaceStep::StageDeleted("old".into()))
+/// Reserves the deleted volume as on a full disk.
+fn stage(volumes: &Volumes, staged: &VolumeSpec) -> Result<(), VolumeError> {
+    volumes.reserve_deleted("new", staged, "old", 0)
 }
 
 fn commit(volumes: &Volumes) -> Result<(), VolumeError> {
@@ -48,7 +49,7 @@ fn deleted_volume_is_renamed_and_continues_its_history() {
         volumes.undelete("old").unwrap();
         let captured = volumes.begin_capture("old").unwrap().record().unwrap();
         volumes.delete("old", UNIX_EPOCH + DELETED_AT).unwrap();
-        (0..2).for_each(|_| stage(&volumes, spec(STAGED)).unwrap());
+        (0..2).for_each(|_| stage(&volumes, &spec(STAGED)).unwrap());
         assert_eq!(expire(&volumes), ["old"], "a reserved entry stays");
         if is_interrupted {
             fs::rename(&volumes.trash().unwrap()[0].dir, volumes.dir.join(STAGED)).unwrap();
@@ -72,7 +73,7 @@ fn cancelled_restore_leaves_the_entry_in_the_trash() {
     for cleanup in [ReplaceStep::Purge, ReplaceStep::Trash] {
         let (_dir, volumes, _) = with_deleted_volume();
         let before = volumes.copies_of("default", Some("data-postgres-0")).unwrap().pop();
-        stage(&volumes, spec(STAGED)).unwrap();
+        stage(&volumes, &spec(STAGED)).unwrap();
         step(&volumes, spec(STAGED), cleanup).unwrap();
         assert_eq!(volumes.copies_of("default", Some("data-postgres-0")).unwrap().pop(), before);
         commit(&volumes).unwrap_err();
@@ -83,7 +84,7 @@ fn cancelled_restore_leaves_the_entry_in_the_trash() {
 #[test]
 fn restore_that_is_cancelled_after_the_rename_keeps_the_data() {
     let (_dir, volumes, inode) = with_deleted_volume();
-    stage(&volumes, spec(STAGED)).unwrap();
+    stage(&volumes, &spec(STAGED)).unwrap();
     fs::rename(&volumes.trash().unwrap()[0].dir, volumes.dir.join(STAGED)).unwrap();
     step(&volumes, spec(STAGED), ReplaceStep::Trash).unwrap();
     let [entry] = &volumes.trash().unwrap()[..] else { panic!() };
@@ -92,15 +93,16 @@ fn restore_that_is_cancelled_after_the_rename_keeps_the_data() {
 }
 
 #[test]
-fn entry_is_not_reserved_for_another_pvc_storage_or_restore() {
+fn entry_is_not_reserved_if_a_copy_fits_or_for_another_pvc_storage_or_restore() {
     let (_dir, volumes, _) = with_deleted_volume();
-    stage(&volumes, VolumeSpec { claim: "other".into(), ..spec(STAGED) }).unwrap_err();
-    stage(&volumes, VolumeSpec { backing: crate::Backing::Image, ..spec(STAGED) }).unwrap_err();
+    step(&volumes, spec(STAGED), ReplaceStep::StageDeleted("old".into())).unwrap_err();
+    stage(&volumes, &VolumeSpec { claim: "other".into(), ..spec(STAGED) }).unwrap_err();
+    stage(&volumes, &VolumeSpec { backing: crate::Backing::Image, ..spec(STAGED) }).unwrap_err();
     volumes.hold_trashed("old", true).unwrap();
-    stage(&volumes, spec(STAGED)).unwrap_err();
+    stage(&volumes, &spec(STAGED)).unwrap_err();
     volumes.hold_trashed("old", false).unwrap();
-    stage(&volumes, spec(STAGED)).unwrap();
-    stage(&volumes, spec("new.replaced-2")).unwrap_err();
+    stage(&volumes, &spec(STAGED)).unwrap();
+    stage(&volumes, &spec("new.replaced-2")).unwrap_err();
     step(&volumes, spec("new.replaced-2"), ReplaceStep::Purge).unwrap();
     commit(&volumes).unwrap();
 }
