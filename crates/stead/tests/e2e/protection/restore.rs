@@ -95,7 +95,7 @@ fn deleted_volume_that_does_not_fit_twice_is_renamed() {
     stead.run("scale sts/db --replicas=0");
     stead.run("delete pvc/data-db-0");
     stead.wait("delete", &format!("pv/{volume}"));
-    stead.run("restore pvc/data-db-0 --yes");
+    stead.run("restore db --yes");
     stead.run("scale sts/db --replicas=1");
     stead.wait_for_pod_ready("db-0");
     assert_eq!(describe(), expected);
