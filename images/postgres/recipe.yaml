@@ -2,21 +2,24 @@ note: PostgreSQL from conda-forge, initialised in the same steps as the official
 root:
   debian:
     # The images redis and curl share this layer.
-    packages: [postgresql, redis-server, curl, gosu]
+    packages: [postgresql, redis-server, curl, gosu, locales]
     # Omit LLVM, which is half of the image and only needed for JIT compilation. PostgreSQL runs without it.
     exclude:
       - /usr/lib/*/libLLVM*
       - /usr/lib/*/libz3*
       - /usr/lib/postgresql/*/lib/bitcode*
       - /usr/lib/postgresql/*/lib/llvmjit*
-    # Use the official image's UID and GID, and do not create Debian's default cluster.
+    # Use the official image's UID and GID, create no default cluster, and keep the sources of the locales.
     before: |
       echo 'postgres:x:999:999::/var/lib/postgresql:/bin/bash' >> "$1/etc/passwd"
       echo 'postgres:x:999:' >> "$1/etc/group"
       mkdir -p "$1/etc/postgresql-common"
       echo 'create_main_cluster = false' > "$1/etc/postgresql-common/createcluster.conf"
+      echo 'path-include=/usr/share/i18n/*' >> "$1/etc/dpkg/dpkg.cfg.d/excluded"
     after: |
       cd "$1"
+      chroot . localedef --inputfile=en_US --charmap=UTF-8 en_US.UTF-8
+      rm -r usr/share/i18n
       version=$(ls usr/lib/postgresql)
       ln -s "$version" usr/lib/postgresql/current
       sed -ri "s/^#?(listen_addresses)\s*=.*/\1 = '*'/" "usr/share/postgresql/$version/postgresql.conf.sample"
@@ -60,7 +63,7 @@ config:
   cmd: [postgres]
   env:
     PATH: /usr/local/sbin:/usr/local/bin:/usr/lib/postgresql/current/bin:/usr/sbin:/usr/bin:/sbin:/bin
-    LANG: C.UTF-8
+    LANG: en_US.utf8
     PGDATA: /var/lib/postgresql/data
   volumes: [/var/lib/postgresql/data]
   ports: [5432/tcp]

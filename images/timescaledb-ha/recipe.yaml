@@ -8,21 +8,24 @@ root:
     name: trixie
     debian:
       # The patroni package requires a DCS client, which is unused here. This is the smallest.
-      packages: [postgresql-17, patroni, python3-etcd, pgbackrest, pgbouncer, curl, dumb-init, jq, procps]
+      packages: [postgresql-17, patroni, python3-etcd, pgbackrest, pgbouncer, curl, dumb-init, jq, procps, locales]
       # As in the image postgres.
       exclude:
         - /usr/lib/*/libLLVM*
         - /usr/lib/*/libz3*
         - /usr/lib/postgresql/*/lib/bitcode*
         - /usr/lib/postgresql/*/lib/llvmjit*
-      # Use the published image's UID and GID, and do not create Debian's default cluster.
+      # Use the published image's UID and GID, create no default cluster, and keep the sources of the locales.
       before: |
         echo 'postgres:x:1000:1000::/home/postgres:/bin/bash' >> "$1/etc/passwd"
         echo 'postgres:x:1000:' >> "$1/etc/group"
         mkdir -p "$1/etc/postgresql-common"
         echo 'create_main_cluster = false' > "$1/etc/postgresql-common/createcluster.conf"
+        echo 'path-include=/usr/share/i18n/*' >> "$1/etc/dpkg/dpkg.cfg.d/excluded"
       after: |
         cd "$1"
+        chroot . localedef --inputfile=en_US --charmap=UTF-8 en_US.UTF-8
+        rm -r usr/share/i18n
         install -d -o 1000 -g 1000 home/postgres home/postgres/pgdata/{data,backup} var/log/pgbackrest
         install -d -o 1000 -g 1000 -m 1777 run/postgresql
         ln -sf /home/postgres/pgdata/backup/pgbackrest.conf etc/pgbackrest.conf
