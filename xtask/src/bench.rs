@@ -42,7 +42,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     images::ensure(&["busybox:latest", "postgres:17"], &target_dir().join("images"))?;
     let etcd = ("etcd", "etcd-server", "the etcd backend is benchmarked, too");
     let restic = ("restic", "restic", "backups are compared with its own");
-    let path = setup::path_with(&[etcd, restic], &target_dir().join("tools"))?;
+    let rclone = ("rclone", "rclone", "restores download from its REST server");
+    let path = setup::path_with(&[etcd, restic, rclone], &target_dir().join("tools"))?;
     // Debian's restic cannot restore only what differs.
     let newer = conda_forge::is_available()
         .then(|| conda_forge::ensure_standalone("restic-latest", &["restic".into()]));

@@ -244,6 +244,13 @@ impl Drop for Daemon {
     }
 }
 
+/// Runs a command, and fails with its standard error.
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
+    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
 /// Returns the client configuration of a kubeconfig's current context.
 pub(crate) async fn read_kubeconfig(path: &Path) -> Result<Config> {
     Ok(Config::from_custom_kubeconfig(Kubeconfig::read_from(path)?, &KubeConfigOptions::default()).await?)

@@ -8,6 +8,7 @@
 
 mod api;
 mod backup;
+mod commands;
 mod comparison;
 mod daemon;
 mod database;
@@ -19,7 +20,7 @@ mod instructions;
 mod jobs;
 mod large;
 mod large_cluster;
-mod many_volumes;
+mod loop_disk;
 mod moves;
 mod multi_node;
 mod network;
@@ -37,6 +38,7 @@ mod services;
 mod snapshots;
 mod stateful_sets;
 mod steps;
+mod takeover;
 mod trace;
 mod usage;
 mod workloads;
@@ -73,7 +75,7 @@ struct Args {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
-    /// backup, restore, volumes, move, files, large, database and protected parts
+    /// backup, restore, commands, takeover, move, files, large, database and protected parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -134,8 +136,10 @@ enum Part {
     Backup,
     /// Restores in place, compared with restic and `cp -a`; needs 16 GB of disk
     Restore,
-    /// The CPU time of an unchanged backup of ten and of a hundred empty volumes
-    Volumes,
+    /// Each command that a user waits for, with ten times the workloads and with ten times the data
+    Commands,
+    /// `stead takeover` on the survivor of two servers
+    Takeover,
     /// Volume moves, compared with rsync, and standby copies
     Move,
     /// Pauses for backups and snapshots of volumes with many files; needs 12 GB of disk
@@ -282,8 +286,11 @@ async fn measure_parts(
     if args.is_selected(Part::Restore) {
         restores::measure(paths, &args.restores, runs.min(3), report).await?;
     }
-    if args.is_selected(Part::Volumes) {
-        many_volumes::measure(paths, runs, report).await?;
+    if args.is_selected(Part::Commands) {
+        commands::measure(paths, runs.min(3), report).await?;
+    }
+    if args.is_selected(Part::Takeover) {
+        takeover::measure(paths, report).await?;
     }
     if args.is_selected(Part::Move) {
         moves::measure(paths, &args.images, args.backup.pgbench_scale, runs.min(3), report).await?;

@@ -1,6 +1,5 @@
 //! Measures what `stead protect` costs after a year, on the fixture of `old-installation`.
 
-mod disk;
 mod installation;
 mod leader;
 mod writes;

@@ -1,21 +1,30 @@
 //! Measures restores in place after 1% of the data has changed, by turns with restic and `cp -a`.
+//!
+//! All data is on one ext4 file system with write tracking, and is evicted from the page cache before each step. The
+//! repositories are behind a REST server on loopback.
 
 use std::fs::{self, File};
 use std::io::Read;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::backup::{database_set, seconds};
-use crate::daemon::{BenchPaths, Daemon};
+use crate::daemon::{BenchPaths, Daemon, run};
+use crate::loop_disk::Disk;
+use crate::moves::wait_for;
 use crate::report::{Goal, Report, Unit};
+use crate::usage::Usage;
 use crate::{disk, usage};
 
 const PAGE_BYTES: u64 = 8 << 10;
 const LARGE_FILE_BYTES: u64 = 20 << 20;
 const SMALL_FILE_BYTES: u64 = 2 << 10;
+/// The free space that stead leaves on the disk.
+const HEADROOM_BYTES: u64 = 1 << 30;
 /// Appends the time to a file outside the volume.
 const LOG_TIME: &str = "read -r now rest </proc/uptime; echo $now >>/clock/times";
 
@@ -40,15 +49,17 @@ pub(crate) async fn measure(paths: &BenchPaths, sizes: &Sizes, runs: u32, report
     for (files, file_bytes) in
         [(sizes.restored_large_files, LARGE_FILE_BYTES), (sizes.restored_small_files, SMALL_FILE_BYTES)]
     {
-        let mut daemon = Daemon::prepare(paths, "restore")?;
+        let disk = Disk::new(paths.work())?;
+        let mut daemon = Daemon::prepare_in(paths, disk.path(), "restore", None)?;
         daemon.start(&[]).await?;
-        let scratch = tempfile::tempdir_in(paths.work())?;
-        let data_set = DataSet { daemon: &daemon, scratch: scratch.path(), files, file_bytes };
+        let scratch = tempfile::tempdir_in(disk.path())?;
+        let server = Server::start(scratch.path()).await?;
+        let data_set = DataSet { daemon: &daemon, scratch: scratch.path(), server, files, file_bytes };
         data_set.create()?;
         for _ in 0..runs {
             data_set.compare(report).await?;
         }
-        data_set.restore_deleted(report).await?;
+        data_set.restore_on_full_disk(&disk, report).await?;
         daemon.shut_down()?;
     }
     Ok(())
@@ -58,11 +69,12 @@ pub(crate) async fn measure(paths: &BenchPaths, sizes: &Sizes, runs: u32, report
 struct DataSet<'a> {
     daemon: &'a Daemon,
     scratch: &'a Path,
+    server: Server,
     files: u64,
     file_bytes: u64,
 }
 
-fn random(length: u64) -> Result<Vec<u8>> {
+pub(crate) fn random(length: u64) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open("/dev/urandom")?.take(length).read_to_end(&mut bytes)?;
     Ok(bytes)
@@ -78,10 +90,29 @@ fn evict(dir: &Path) -> Result<()> {
     crate::large::limits::evict(dir)
 }
 
-fn run(command: &mut Command) -> Result<()> {
-    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
+/// A REST server for repositories, which counts the bytes that its clients download.
+struct Server {
+    process: tokio::process::Child,
+    address: SocketAddr,
+}
+
+impl Server {
+    async fn start(dir: &Path) -> Result<Self> {
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        let mut rclone = tokio::process::Command::new("rclone");
+        rclone.args(["serve", "restic", "--quiet", "--config=", "--addr", &address.to_string()]).arg(dir);
+        let process = rclone.kill_on_drop(true).spawn().context("cannot run rclone")?;
+        wait_for("the REST server", || Ok(TcpStream::connect(address).is_ok())).await?;
+        Ok(Self { process, address })
+    }
+
+    fn url(&self, repository: &str) -> String {
+        format!("rest:http://{}/{repository}", self.address)
+    }
+
+    fn sent_bytes(&self) -> Result<f64> {
+        usage::written_bytes(self.process.id().context("the REST server has ended")?)
+    }
 }
 
 impl DataSet<'_> {
@@ -109,7 +140,7 @@ impl DataSet<'_> {
             "--init",
             "--password-file",
             &self.path("password"),
-            &self.path("stead"),
+            &self.server.url("stead"),
         ])?;
         run(Command::new("cp").arg("-a").arg(volume).arg(self.path("original")))?;
         self.restic(&["init"])?;
@@ -142,9 +173,12 @@ impl DataSet<'_> {
         {
             self.change(&target, is_scattered)?;
             evict(self.scratch)?;
-            let theirs = seconds(|| self.restore_with_restic()).await?;
-            self.change(&self.volume()?, is_scattered)?;
             let label = format!("1% from a {label}");
+            let sent = self.server.sent_bytes()?;
+            let theirs = seconds(|| self.restore_with_restic()).await?;
+            let sent = self.server.sent_bytes()? - sent;
+            self.record(report, &label, "restic downloads", Unit::Megabytes, Goal::NONE, sent / 1e6);
+            self.change(&self.volume()?, is_scattered)?;
             let ours = self.restore(&label, &["--from", source], report).await?;
             self.record(report, &label, "stead / restic", Unit::Ratio, Goal::target(0.5), ours / theirs);
         }
@@ -161,9 +195,12 @@ impl DataSet<'_> {
         Ok(())
     }
 
-    async fn restore_deleted(&self, report: &mut Report) -> Result<()> {
+    async fn restore_on_full_disk(&self, disk: &Disk, report: &mut Report) -> Result<()> {
+        self.change(&self.volume()?, true)?;
+        let _ballast = disk.fill(HEADROOM_BYTES + self.files * self.file_bytes / 2)?;
+        self.restore("1% from a snapshot, on a full disk", &["--from", "first"], report).await?;
         self.stead(&["delete", "sts/db", "pvc/data-db-0"])?;
-        self.restore("from the trash", &[], report).await.map(drop)
+        self.restore("from the trash, on a full disk", &[], report).await.map(drop)
     }
 
     /// Restores the volume, compares it with the original, records the costs, and returns the duration in seconds.
@@ -176,10 +213,14 @@ impl DataSet<'_> {
         let pid = self.daemon.pid()?;
         let read = usage::read_bytes(pid)?;
         let written = usage::written_bytes(pid)?;
+        let sent = self.server.sent_bytes()?;
+        let cpu = Usage::sample(&[pid])?.cpu;
         let elapsed =
             seconds(|| self.stead(&[&["restore", "sts/db", "--yes"], flags].concat()).map(drop)).await?;
         let read = usage::read_bytes(pid)? - read;
         let written = usage::written_bytes(pid)? - written;
+        let sent = self.server.sent_bytes()? - sent;
+        let cpu = Usage::sample(&[pid])?.cpu.saturating_sub(cpu);
         self.wait_for_pod()?;
         run(Command::new("diff").arg("-rq").arg(self.path("original")).arg(self.volume()?))?;
         self.stead(&["exec", "db-0", "--", "sh", "-c", LOG_TIME])?;
@@ -187,6 +228,8 @@ impl DataSet<'_> {
         for (what, unit, value) in [
             ("stead", Unit::Seconds, elapsed),
             ("the pod is down", Unit::Seconds, down.as_secs_f64()),
+            ("CPU time", Unit::Seconds, cpu.as_secs_f64()),
+            ("downloaded", Unit::Megabytes, sent / 1e6),
             ("read", Unit::Megabytes, read / 1e6),
             ("written", Unit::Megabytes, written / 1e6),
         ] {
@@ -196,6 +239,7 @@ impl DataSet<'_> {
     }
 
     fn record(&self, report: &mut Report, label: &str, what: &str, unit: Unit, goal: Goal, value: f64) {
+        eprintln!("  {what}: {value:.2}");
         let row = report.row(
             format!("{} files of {}Ki, {label}: {what}", self.files, self.file_bytes >> 10),
             unit,
@@ -228,7 +272,7 @@ impl DataSet<'_> {
 
     fn restic(&self, args: &[&str]) -> Result<()> {
         let mut restic = Command::new("restic");
-        restic.args(["--repo", &self.path("restic"), "--cache-dir", &self.path("cache")]);
+        restic.args(["--repo", &self.server.url("restic"), "--cache-dir", &self.path("cache")]);
         run(restic.args(["--password-file", &self.path("password")]).args(args))
     }
 }

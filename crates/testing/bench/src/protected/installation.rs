@@ -8,8 +8,8 @@ use jiff::Timestamp;
 use old_installation::{Fixture, Shape};
 use test_hosts::Hosts;
 
-use super::disk::Disk;
 use crate::daemon::{BenchPaths, Daemon};
+use crate::loop_disk::Disk;
 use crate::usage::Usage;
 
 /// The interval of the snapshots of `stead protect`.

@@ -9,10 +9,10 @@ use anyhow::{Context, Result};
 use jiff::Timestamp;
 use old_installation::Shape;
 
-use super::disk::{Disk, Writes};
 use super::installation::{Installation, Nodes, SNAPSHOT_INTERVAL, fits_between_snapshots};
 use super::{Figure, Options, record};
 use crate::daemon::BenchPaths;
+use crate::loop_disk::{Disk, Writes};
 use crate::report::{Goal, Report, Unit};
 
 const DAY: Duration = Duration::from_hours(24);

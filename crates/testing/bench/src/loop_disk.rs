@@ -5,8 +5,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use nix::sys::stat::{major, minor};
+use nix::sys::statvfs::statvfs;
+
+use crate::daemon::run;
 
 /// The size of the sparse image.
 const IMAGE_BYTES: u64 = 32 << 30;
@@ -16,34 +19,34 @@ const WRITTEN_SECTORS: usize = 6;
 const FLUSHES: usize = 15;
 
 /// A mounted ext4 file system. Dropping it removes it.
-pub(super) struct Disk {
+pub(crate) struct Disk {
     dir: tempfile::TempDir,
 }
 
 /// What a disk has written.
 #[derive(Clone, Copy)]
-pub(super) struct Writes {
-    pub(super) bytes: f64,
-    pub(super) flushes: f64,
+pub(crate) struct Writes {
+    pub(crate) bytes: f64,
+    pub(crate) flushes: f64,
 }
 
 impl Writes {
     /// Returns the sum of these writes and a multiple of others.
-    pub(super) fn plus(self, factor: f64, other: Self) -> Self {
+    pub(crate) fn plus(self, factor: f64, other: Self) -> Self {
         Self { bytes: self.bytes + factor * other.bytes, flushes: self.flushes + factor * other.flushes }
     }
 
-    pub(super) fn since(self, before: Self) -> Self {
+    pub(crate) fn since(self, before: Self) -> Self {
         self.plus(-1.0, before)
     }
 
-    pub(super) fn times(self, factor: f64) -> Self {
+    pub(crate) fn times(self, factor: f64) -> Self {
         Self { bytes: self.bytes * factor, flushes: self.flushes * factor }
     }
 }
 
 impl Disk {
-    pub(super) fn new(parent: &Path) -> Result<Self> {
+    pub(crate) fn new(parent: &Path) -> Result<Self> {
         let image = tempfile::NamedTempFile::new_in(parent)?;
         image.as_file().set_len(IMAGE_BYTES)?;
         // Otherwise the kernel would initialise the file system during the measurement.
@@ -52,19 +55,35 @@ impl Disk {
         let dir = tempfile::tempdir_in(parent)?;
         // The loop device keeps the image after its name is removed.
         run(Command::new("mount").args(["-o", "loop"]).arg(image.path()).arg(dir.path()))?;
-        Ok(Self { dir })
+        let disk = Self { dir };
+        // Otherwise the host would cache what a measurement has evicted.
+        let name = disk.sysfs_dir()?.read_link()?.file_name().context("no device")?.to_owned();
+        run(Command::new("losetup").arg("--direct-io=on").arg(Path::new("/dev").join(name)))?;
+        Ok(disk)
     }
 
-    pub(super) fn path(&self) -> &Path {
+    fn sysfs_dir(&self) -> Result<PathBuf> {
+        let device = fs::metadata(self.path())?.dev();
+        Ok(format!("/sys/dev/block/{}:{}", major(device), minor(device)).into())
+    }
+
+    /// Allocates all free space but `free_bytes`, until the result is dropped. The host's disk does not fill.
+    pub(crate) fn fill(&self, free_bytes: u64) -> Result<File> {
+        let space = statvfs(self.path())?;
+        let length = (space.blocks_available() * space.fragment_size()).saturating_sub(free_bytes);
+        let ballast = tempfile::tempfile_in(self.path())?;
+        nix::fcntl::posix_fallocate(&ballast, 0, length.cast_signed())?;
+        Ok(ballast)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
         self.dir.path()
     }
 
     /// Writes the dirty pages, and returns the counters.
-    pub(super) fn writes(&self) -> Result<Writes> {
+    pub(crate) fn writes(&self) -> Result<Writes> {
         nix::unistd::syncfs(File::open(self.path())?)?;
-        let device = fs::metadata(self.path())?.dev();
-        let path = PathBuf::from(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device)));
-        let stat = fs::read_to_string(&path)?;
+        let stat = fs::read_to_string(self.sysfs_dir()?.join("stat"))?;
         let column = |index| -> Result<f64> {
             let text = stat.split_whitespace().nth(index).context("the kernel does not count flushes")?;
             Ok(text.parse()?)
@@ -79,10 +98,4 @@ impl Drop for Disk {
             eprintln!("bench: {} is left behind: {error:#}", self.path().display());
         }
     }
-}
-
-fn run(command: &mut Command) -> Result<()> {
-    let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
 }
