@@ -2,12 +2,12 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, chown, fchown};
 use std::path::Path;
 
 use rustix::fs::{
     AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags, Timespec, Timestamps, UTIME_OMIT, fallocate,
-    linkat, mkdirat, mknodat, openat, renameat, symlinkat, unlinkat, utimensat,
+    flistxattr, futimens, linkat, mkdirat, mknodat, openat, renameat, symlinkat, unlinkat, utimensat,
 };
 use rustix::io::Errno;
 
@@ -144,18 +144,30 @@ impl Target {
 /// Fails like [`xattr::write`].
 pub fn set_metadata(file: &File, meta: &Meta) -> io::Result<()> {
     // The order matters: chown clears capabilities and setuid bits, and an ACL changes the mode.
-    let path = fd_path(file);
     let existing = file.metadata()?;
-    if (existing.uid(), existing.gid()) != (meta.user, meta.group) {
+    let has_owner = (existing.uid(), existing.gid()) == (meta.user, meta.group);
+    let [last_access, last_modification] = [meta.accessed.unwrap_or((0, UTIME_OMIT)), meta.modified]
+        .map(|(tv_sec, tv_nsec)| Timespec { tv_sec, tv_nsec });
+    let times = Timestamps { last_access, last_modification };
+    // A handle rejects these calls. It needs a path in /proc, whose lookups are a large part of a small file's cost.
+    if meta.attributes.is_empty() && flistxattr(file, &mut [0_u8]) == Ok(0) {
+        if !has_owner {
+            fchown(file, Some(meta.user), Some(meta.group))?;
+        }
+        if !has_owner || existing.mode() & 0o7777 != meta.mode {
+            file.set_permissions(Permissions::from_mode(meta.mode))?;
+        }
+        return Ok(futimens(file, &times)?);
+    }
+    let path = fd_path(file);
+    if !has_owner {
         chown(&path, Some(meta.user), Some(meta.group))?;
     }
     xattr::write(&path, &meta.attributes)?;
     if !existing.is_symlink() && file.metadata()?.mode() & 0o7777 != meta.mode {
         fs::set_permissions(&path, Permissions::from_mode(meta.mode))?;
     }
-    let [last_access, last_modification] = [meta.accessed.unwrap_or((0, UTIME_OMIT)), meta.modified]
-        .map(|(tv_sec, tv_nsec)| Timespec { tv_sec, tv_nsec });
-    Ok(utimensat(CWD, &path, &Timestamps { last_access, last_modification }, AtFlags::empty())?)
+    Ok(utimensat(CWD, &path, &times, AtFlags::empty())?)
 }
 
 /// Writes `data` without allocating the file system's blocks that have only zeros. From the offset `zeros_from`, the
