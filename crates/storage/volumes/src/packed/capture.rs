@@ -10,7 +10,7 @@ use std::time::SystemTime;
 
 use fs_tree::entry::EntryKind;
 use fs_tree::scrub::{self, Scrub};
-use fs_tree::{Baseline, Item, Listing, MIN_TRACKED_BYTES, Proof, Unproven};
+use fs_tree::{Baseline, Item, Listing, MIN_TRACKED_BYTES, OpenFile, Proof, Unproven};
 
 use super::map::{Index, Map, MapWriter};
 use super::node::{self, Node};
@@ -35,6 +35,8 @@ pub(crate) struct Capture<'a> {
     /// Whether the share of the scrub that is due has been compared.
     is_scrubbed: bool,
     must_repeat: bool,
+    /// The small files that are being read from the disk, by path.
+    reloaded: HashMap<Vec<u8>, OpenFile>,
     /// The last live round, which has written the base.
     baseline: Option<Baseline>,
     /// The listing of the frozen round, and those of its files that may differ from the base.
@@ -50,6 +52,7 @@ impl<'a> Capture<'a> {
             base,
             is_scrubbed: false,
             must_repeat: false,
+            reloaded: HashMap::new(),
             baseline: None,
             frozen: None,
         }
@@ -164,6 +167,7 @@ impl<'a> Capture<'a> {
                 if known.size() == Some(file.size) {
                     stored.extend(runs::stored(&known.runs));
                 }
+                self.reloaded.insert(item.path, file);
             }
         }
         self.store.pool.prefetch(stored);
@@ -195,7 +199,10 @@ impl<'a> Capture<'a> {
             node.path.clone_from(&item.path);
             return Ok(Some(node));
         }
-        let Some(file) = round.open(item)? else { return Ok(None) };
+        let reloaded = self.reloaded.remove(&item.path);
+        let Some(file) = reloaded.map_or_else(|| round.open(item), |file| Ok(Some(file)))? else {
+            return Ok(None);
+        };
         // A new file may have reused the inode of an unrelated one, and resemble the file that it has replaced.
         let changes = round.changes(&file, listed, proof)?;
         let is_whole = changes.ranges.is_none();

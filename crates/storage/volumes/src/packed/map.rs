@@ -122,6 +122,8 @@ pub(super) struct Index {
     /// The position after the last entry of each page.
     ends: Vec<u32>,
     cache: VecDeque<(usize, Vec<Node>)>,
+    /// The entry in the first cached page that follows the last result.
+    next: usize,
 }
 
 impl Index {
@@ -142,6 +144,12 @@ impl Index {
     }
 
     pub(super) fn find(&mut self, pool: &Pool, name: &[u8]) -> io::Result<Option<Node>> {
+        // The search below misses the CPU's cache.
+        let next = self.cache.front().and_then(|(_, nodes)| nodes.get(self.next));
+        if let Some(node) = next.filter(|node| node.path == name) {
+            self.next += 1;
+            return Ok(Some(node.clone()));
+        }
         let wanted = short_hash(name);
         let candidates = &self.names[self.names.partition_point(|(hash, _)| *hash < wanted)..];
         for (_, position) in candidates.iter().take_while(|(hash, _)| *hash == wanted) {
@@ -154,7 +162,9 @@ impl Index {
             self.cache.truncate(CACHED_PAGES - 1);
             self.cache.push_front((page, nodes));
             let nodes = &self.cache[0].1;
-            let node = &nodes[nodes.len() - (self.ends[page] - position) as usize];
+            let index = nodes.len() - (self.ends[page] - position) as usize;
+            let node = &nodes[index];
+            self.next = index + 1;
             if name == if name.starts_with(b"/") { &node.key } else { &node.path } {
                 return Ok(Some(node.clone()));
             }

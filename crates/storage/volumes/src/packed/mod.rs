@@ -19,7 +19,7 @@ mod rollback;
 mod runs;
 #[cfg(test)]
 mod tests;
-mod uncached;
+pub(crate) mod uncached;
 mod unchanged;
 mod unpack;
 

@@ -27,6 +27,9 @@ use crate::integrity::{UNKNOWN, checksum};
 /// The start of the first block, which no file uses.
 const HEADER: &[u8] = b"stead snapshot blocks 1\n";
 
+/// Direct reads wait for each run, so more runs are faster through the cache.
+const MAX_DIRECT_RUNS: usize = 8;
+
 /// The device and inode numbers of a pool.
 pub(crate) type PoolId = (u64, u64);
 
@@ -139,8 +142,8 @@ impl Pool {
         }
     }
 
-    /// Starts to read ranges of blocks, with one request for those that follow each other.
-    pub(super) fn prefetch(&self, ranges: impl IntoIterator<Item = Range<u64>>) {
+    /// Starts to read ranges of blocks, with one request for those that follow each other. Returns their runs.
+    pub(super) fn prefetch(&self, ranges: impl IntoIterator<Item = Range<u64>>) -> Vec<u64> {
         let mut joined = Vec::new();
         ranges
             .into_iter()
@@ -148,6 +151,7 @@ impl Pool {
         for blocks in runs::stored(&joined) {
             uncached::prefetch(&self.file, blocks.start * BLOCK..blocks.end * BLOCK);
         }
+        joined
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
@@ -172,6 +176,32 @@ impl Pool {
     pub(super) fn read_checked(
         &self,
         runs: &[u64],
+        buffer: &mut [u8],
+        has_checksums: bool,
+    ) -> io::Result<Vec<BadBlock>> {
+        self.read_through(&self.file, runs, buffer, has_checksums)
+    }
+
+    /// Like [`Pool::read_checked`], for blocks that are not cached. Filling the cache would cost more than the read.
+    pub(super) fn read_uncached(
+        &self,
+        runs: &[u64],
+        buffer: &mut uncached::Buffer,
+        has_checksums: bool,
+    ) -> io::Result<Vec<BadBlock>> {
+        if runs::stored(runs).count() <= MAX_DIRECT_RUNS
+            && let Ok(direct) = uncached::open_direct(&self.file)
+        {
+            return self.read_through(&direct, runs, buffer, has_checksums);
+        }
+        self.prefetch(runs::stored(runs));
+        self.read_checked(runs, buffer, has_checksums)
+    }
+
+    fn read_through(
+        &self,
+        file: &File,
+        runs: &[u64],
         mut buffer: &mut [u8],
         has_checksums: bool,
     ) -> io::Result<Vec<BadBlock>> {
@@ -184,7 +214,7 @@ impl Pool {
                 blocks::clear(part);
                 continue;
             }
-            let is_read = self.file.read_exact_at(part, address * BLOCK).is_ok();
+            let is_read = file.read_exact_at(part, address * BLOCK).is_ok();
             let known = has_checksums.then(|| self.checksums.get(address..address + count));
             for (number, block) in (0..count).zip(part.chunks_mut(BLOCK as usize)) {
                 if !is_read && self.file.read_exact_at(block, (address + number) * BLOCK).is_err() {

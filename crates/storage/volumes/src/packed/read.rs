@@ -16,6 +16,9 @@ use crate::copy::round::{CHUNK_BYTES, Limits};
 use crate::integrity::Repair;
 use crate::{Backing, VolumeSpec};
 
+/// The size up to which the files of a page are read together.
+const MAX_PREFETCHED_BYTES: u64 = 64 << 10;
+
 /// An open packed copy. It stays readable even if it is deleted.
 pub(crate) struct Packed {
     pub(super) pool: Pool,
@@ -61,6 +64,28 @@ impl Packed {
         Ok(())
     }
 
+    /// Visits the entries that are wanted, for a visitor that reads their content. Small files are read together.
+    pub(crate) fn read_wanted(&self, is_wanted: &dyn Fn(&[u8]) -> bool, visit: Visit<'_>) -> io::Result<()> {
+        let is_small = |node: &Node| node.size().is_some_and(|size| size <= MAX_PREFETCHED_BYTES);
+        self.for_each_page(|mut nodes| {
+            nodes.retain(|node| is_wanted(&node.path));
+            let small = nodes.iter().filter(|node| is_small(node));
+            let prefetched = self.pool.prefetch(small.flat_map(|node| runs::stored(&node.runs)));
+            nodes.iter().try_for_each(|node| self.visit(node, is_small(node), visit))?;
+            self.pool.evict(&prefetched);
+            Ok(())
+        })
+    }
+
+    fn visit(&self, node: &Node, is_prefetched: bool, visit: Visit<'_>) -> io::Result<()> {
+        let ends = node.runs.as_chunks().0.iter().scan(0, |end, [length, _]| {
+            *end += length;
+            Some(*end)
+        });
+        let file = PackedFile { packed: self, node, ends: ends.collect(), is_prefetched };
+        visit(node.entry()?, node.size().map(|_| &file as &dyn StoredFile))
+    }
+
     /// Fills `buffer` with whole blocks, which a file has from its block `first` on.
     pub(super) fn read(&self, node: &Node, first: u64, runs: &[u64], buffer: &mut [u8]) -> io::Result<()> {
         for bad in self.pool.read_checked(runs, buffer, self.map.has_checksums)? {
@@ -104,14 +129,7 @@ impl Packed {
 
 impl StoredTree for Packed {
     fn for_each(&self, visit: Visit<'_>) -> io::Result<()> {
-        self.for_each_node(|node| {
-            let ends = node.runs.as_chunks().0.iter().scan(0, |end, [length, _]| {
-                *end += length;
-                Some(*end)
-            });
-            let file = PackedFile { packed: self, node: &node, ends: ends.collect() };
-            visit(node.entry()?, node.size().map(|_| &file as &dyn StoredFile))
-        })
+        self.for_each_node(|node| self.visit(&node, false, visit))
     }
 }
 
@@ -120,6 +138,8 @@ struct PackedFile<'a> {
     node: &'a Node,
     /// The block after each run.
     ends: Vec<u64>,
+    /// Whether its blocks are evicted from the cache together with those of other files.
+    is_prefetched: bool,
 }
 
 impl PackedFile<'_> {
@@ -142,7 +162,9 @@ impl StoredFile for PackedFile<'_> {
             let mut data = vec![0; ((part.end.div_ceil(BLOCK) - first) * BLOCK) as usize];
             let runs = self.runs(&part);
             self.packed.read(self.node, first, &runs, &mut data)?;
-            self.packed.pool.evict(&runs);
+            if !self.is_prefetched {
+                self.packed.pool.evict(&runs);
+            }
             let wanted = &mut buffer[(part.start - offset) as usize..(part.end - offset) as usize];
             wanted.copy_from_slice(&data[(part.start % BLOCK) as usize..][..wanted.len()]);
         }

@@ -6,15 +6,15 @@ use std::num::NonZeroU64;
 use std::ops::{Deref, DerefMut, Range};
 
 use fs_tree::OpenFile;
-use rustix::fs::{Advice, OFlags, fadvise, fcntl_getfl, fcntl_setfl};
+use rustix::fs::{Advice, Mode, OFlags, fadvise, fcntl_getfl, fcntl_setfl, open};
 
 use super::runs::BLOCK;
 
 /// The number of reads that the disk gets at once.
-pub(super) const BATCH: usize = 64;
+pub(crate) const BATCH: usize = 64;
 
 /// Starts to read a range of bytes into the page cache.
-pub(super) fn prefetch(file: &File, bytes: Range<u64>) {
+pub(crate) fn prefetch(file: &File, bytes: Range<u64>) {
     if let Some(length) = NonZeroU64::new(bytes.end - bytes.start) {
         // Without the hint, the read only takes longer.
         let _ = fadvise(file, bytes.start, Some(length), Advice::WillNeed);
@@ -48,6 +48,11 @@ impl DerefMut for Buffer {
     fn deref_mut(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..]
     }
+}
+
+/// Opens a file again, for reads of whole blocks into a [`Buffer`].
+pub(super) fn open_direct(file: &File) -> io::Result<File> {
+    Ok(open(super::fd_path(file), OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
 /// Fills the start of a [`Buffer`] with direct I/O, because the pages that a process has mapped cannot be dropped.

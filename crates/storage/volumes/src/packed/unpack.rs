@@ -1,5 +1,6 @@
 //! Writes the files of a packed copy: into an empty volume, or over other files, of which only the difference changes.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -7,7 +8,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use fs_tree::entry::{Entry, EntryKind, Meta, display_path, parent, path_error};
-use fs_tree::{Root, Target, Writer};
+use fs_tree::{Root, Target, Writer, for_each, set_metadata, threads};
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::map::{Index, Map};
@@ -17,6 +19,9 @@ use super::{Packed, uncached};
 use crate::copy::round::{CHUNK_BYTES, Limits};
 
 const CHUNK_BLOCKS: u64 = CHUNK_BYTES / BLOCK;
+/// The size up to which the system calls for a file cost more than its content.
+const MAX_SMALL_BYTES: u64 = 32 << 10;
+const MAX_THREADS: usize = 4;
 
 /// The content of the files that are written to.
 enum Present {
@@ -81,7 +86,7 @@ impl Packed {
         self.write(to, Present::Unknown, limits)
     }
 
-    /// Visits the entries in traversal order, in batches whose reads can overlap.
+    /// Visits the entries in traversal order, one page at a time.
     fn for_each_batch(
         &self,
         present: &mut Index,
@@ -93,16 +98,16 @@ impl Packed {
                 let old = present.find(&self.pool, &new.path)?;
                 changes.push(Change::new(new, old));
             }
-            changes.chunks(uncached::BATCH).try_for_each(&mut visit)
+            visit(&changes)
         })
     }
 
     /// Reads the blocks that differ from those of `replaced` back from the disk, to which they must have been synced.
     pub(super) fn verify_written(&self, to: &Path, replaced: Map) -> io::Result<()> {
         let target = Target::open(to)?;
-        self.for_each_batch(&mut Index::new(&self.pool, replaced)?, |changes| {
+        let verify = |changes: &[&Change]| {
             let mut files = Vec::new();
-            for change in changes.iter().filter(|change| change.stored().next().is_some()) {
+            for change in changes {
                 let file = target.open_to_read(&change.new.path)?;
                 fs_tree::drop_cache(&file);
                 files.push((change, file));
@@ -125,13 +130,48 @@ impl Packed {
                 }
             }
             Ok(())
+        };
+        self.for_each_batch(&mut Index::new(&self.pool, replaced)?, |changes| {
+            let written = Vec::from_iter(changes.iter().filter(|change| change.stored().next().is_some()));
+            for_each(threads(MAX_THREADS), written.chunks(uncached::BATCH), verify)
         })
+    }
+
+    /// Creates the new small files of a page on several threads, after their directories. Returns their paths.
+    fn create_small_files<'c>(
+        &self,
+        target: &Target,
+        changes: &'c [Change],
+    ) -> io::Result<HashSet<&'c [u8]>> {
+        let is_small = |change: &&Change| change.new.size().is_some_and(|size| size <= MAX_SMALL_BYTES);
+        let files = Vec::from_iter(changes.iter().filter(|change| change.old.is_none()).filter(is_small));
+        let created = Mutex::new(HashSet::new());
+        // The writer handles whatever cannot be created here, or reports the reason.
+        for dir in changes.iter().filter(|change| change.new.kind.is_none() && !files.is_empty()) {
+            let _ = target.create(&dir.new.path, &EntryKind::Directory(Vec::new()));
+        }
+        for_each(threads(MAX_THREADS), files.chunks(uncached::BATCH), |files| {
+            let mut buffer = vec![0; MAX_SMALL_BYTES as usize];
+            for Change { new, pieces, .. } in files {
+                let Entry { path, meta, kind } = new.entry()?;
+                let Ok(Some(file)) = target.create(&path, &kind) else { continue };
+                for (blocks, address) in pieces {
+                    self.write_run(&file, new, blocks.clone(), *address, &mut buffer)?;
+                }
+                set_metadata(&file, &meta).map_err(path_error("set the metadata of", &path))?;
+                created.lock().insert(&new.path[..]);
+            }
+            io::Result::Ok(())
+        })?;
+        Ok(created.into_inner())
     }
 
     fn write(&self, to: &Path, present: Present, limits: &Limits<'_>) -> io::Result<()> {
         let is_known = matches!(present, Present::Known(_));
         let mut index = if let Present::Known(index) = present { index } else { Index::default() };
         let mut buffer = vec![0; CHUNK_BYTES as usize];
+        let target = Target::open(to)?;
+        let root = target.handle(b"")?;
         let mut writer = to.is_dir().then(|| Writer::open(to)).transpose()?;
         let mut write_entry = |change: &Change| {
             let Change { new, old, .. } = change;
@@ -159,10 +199,16 @@ impl Packed {
             writer.end_file()
         };
         self.for_each_batch(&mut index, |changes| {
-            if is_known {
-                self.pool.prefetch(changes.iter().filter_map(|change| change.stored().next()).map(addresses));
+            if !is_known {
+                return changes.iter().try_for_each(&mut write_entry);
             }
-            changes.iter().try_for_each(&mut write_entry)
+            self.pool.prefetch(changes.iter().filter_map(|change| change.stored().next()).map(addresses));
+            let created = self.create_small_files(&target, changes)?;
+            limits.check(&root, created.len() as u64 * MAX_SMALL_BYTES)?;
+            changes
+                .iter()
+                .filter(|change| !created.contains(&change.new.path[..]))
+                .try_for_each(&mut write_entry)
         })?;
         writer.map_or(Ok(()), Writer::finish)
     }

@@ -8,7 +8,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::copy::round::{CHUNK_BYTES, Limits, Round, prefetched};
 use crate::integrity::Repair;
-use crate::packed::pool::Pool;
+use crate::packed::pool::{BadBlock, Pool};
 use crate::packed::runs::{self, BLOCK, Cursor, HOLE};
 use crate::packed::uncached;
 
@@ -82,7 +82,7 @@ pub(super) struct Store<'a> {
     limits: Limits<'a>,
     unflushed_bytes: u64,
     new: uncached::Buffer,
-    old: Vec<u8>,
+    old: uncached::Buffer,
 }
 
 fn bytes(blocks: Range<u64>) -> Range<usize> {
@@ -102,7 +102,7 @@ impl<'a> Store<'a> {
             limits,
             unflushed_bytes: 0,
             new: uncached::Buffer::new(CHUNK_BYTES as usize),
-            old: vec![0; CHUNK_BYTES as usize],
+            old: uncached::Buffer::new(CHUNK_BYTES as usize),
         }
     }
 
@@ -152,16 +152,25 @@ impl<'a> Store<'a> {
         if let Some(cache) = &mut update.cache {
             cache.cover(offset..offset + length);
         }
-        if self.bypasses_cache && update.file.size >= MIN_TRACKED_BYTES {
-            self.pool.prefetch(runs::stored(&old_runs));
-            uncached::read_direct(update.file, data, offset)?;
+        let Self { pool, old, base_has_checksums, .. } = self;
+        let file = update.file;
+        let damaged = if self.bypasses_cache && file.size >= MIN_TRACKED_BYTES {
+            std::thread::scope(|scope| {
+                let live = scope.spawn(|| uncached::read_direct(file, data, offset));
+                let damaged = compares.then(|| pool.read_uncached(&old_runs, old, *base_has_checksums));
+                live.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|()| damaged)
+            })?
         } else {
-            update.at_priority(|| update.file.read_data(data, offset))?;
-        }
+            update.at_priority(|| file.read_data(data, offset))?;
+            compares.then(|| update.at_priority(|| pool.read_checked(&old_runs, old, *base_has_checksums)))
+        };
         blocks::clear(padding);
-        let comparisons = match compares {
-            true => self.compare(update, offset, &old_runs, count)?,
-            false => vec![Comparison::Unknown; count as usize],
+        if update.is_scrub() {
+            pool.evict(&old_runs);
+        }
+        let comparisons = match damaged.transpose()? {
+            Some(damaged) => self.compare(update.path, offset, count, damaged),
+            None => vec![Comparison::Unknown; count as usize],
         };
         let mut old_runs = Cursor::new(&old_runs);
         let mut start = 0;
@@ -186,19 +195,7 @@ impl<'a> Store<'a> {
     }
 
     /// Compares the blocks that have been read with the stored ones, and repairs those if they are damaged.
-    fn compare(
-        &mut self,
-        update: &Update<'_>,
-        offset: u64,
-        old_runs: &[u64],
-        count: u64,
-    ) -> io::Result<Vec<Comparison>> {
-        let path = update.path;
-        let damaged = update
-            .at_priority(|| self.pool.read_checked(old_runs, &mut self.old, self.base_has_checksums))?;
-        if update.is_scrub() {
-            self.pool.evict(old_runs);
-        }
+    fn compare(&mut self, path: &[u8], offset: u64, count: u64, damaged: Vec<BadBlock>) -> Vec<Comparison> {
         let compare =
             |block: u64| match self.new[bytes(block..block + 1)] == self.old[bytes(block..block + 1)] {
                 true => Comparison::Same,
@@ -217,7 +214,7 @@ impl<'a> Store<'a> {
                 self.repair.report(path, position);
             }
         }
-        Ok(comparisons)
+        comparisons
     }
 
     fn share(&self, old: &mut Cursor<'_>, mut blocks: Range<u64>, runs: &mut Vec<u64>) -> io::Result<()> {
