@@ -225,6 +225,8 @@ pub struct Outcome {
     pub replaced: u64,
     /// After a dry run, the number of files that the volume lacks, except those of a database that it has.
     pub missing: u64,
+    /// The number of received files that stayed in place, because they did not differ.
+    pub unchanged: u64,
     /// The number of files that have been set aside: the newer ones of a database, or those that an undo takes back.
     pub removed: u64,
     /// The descriptions of the first few databases that have been replaced as a whole.

@@ -10,6 +10,7 @@ use node_rpc::files::node::Source;
 use node_rpc::files::{Difference, Entry, Failure, Kind, Message, Outcome};
 
 use super::entries::{SETGID, SETUID, describe, failed, find};
+use super::read_ahead::ReadAhead;
 use super::stage::unexpected;
 use super::usage::Usage;
 use crate::Volumes;
@@ -130,14 +131,14 @@ impl Volumes {
         let root = Target::open(&data)?;
         let usage = Usage::read(&data)?;
         let outcome = |difference| Ok(Outcome { difference, ..Outcome::default() });
+        let mut source = ReadAhead::new(source, Target::open(&data)?);
         let mut current = None;
         loop {
-            let content = match source()? {
+            let content = match source.receive()? {
                 Message::Entry(entry) => {
                     current = None;
                     if matches!(entry.kind, Kind::File(_)) && !usage.is_mount_point(&entry.path) {
                         let (file, _) = open_live(&root, &entry.path).map_err(failed("read", &entry.path))?;
-                        fs_tree::drop_cache(&file.file);
                         current = Some((file, Comparison::default()));
                     }
                     continue;

@@ -81,6 +81,10 @@ impl Installer<'_> {
         let slot = slot_name(step.slot);
         let (dir, name) = self.locate(&step.path)?;
         let rename = |flags| renameat_with(&slots, &slot[..], &dir, name, flags);
+        match rename(RenameFlags::NOREPLACE) {
+            Err(Errno::EXIST) => {}
+            renamed => return Ok(renamed?),
+        }
         match rename(RenameFlags::EXCHANGE) {
             Err(Errno::NOENT) => return Ok(rename(RenameFlags::NOREPLACE)?),
             exchanged => exchanged?,

@@ -14,6 +14,7 @@ mod entries;
 mod install;
 mod journal;
 mod owners;
+mod read_ahead;
 mod read_plain;
 mod read_stored;
 mod stage;

@@ -14,6 +14,7 @@ use node_rpc::files::{
 use storage_plan::file_access::databases::{Databases, FileType};
 
 use super::entries::{Affected, Budget, describe, failed, find, from_xattrs, is_gone, open_dir};
+use crate::integrity::PAGE;
 use crate::tree;
 
 /// The first path of each file that has several.
@@ -185,7 +186,8 @@ impl Sender<'_> {
     fn send_content(&mut self, file: &OpenFile) -> Result<(), Failure> {
         let mut offset = 0;
         while offset < file.size {
-            let extent = file.next_extent(offset);
+            // A single block has no hole that is worth two queries.
+            let extent = if file.size <= PAGE { 0..file.size } else { file.next_extent(offset) };
             if extent.start > offset {
                 (self.sink)(Message::Hole(extent.start - offset))?;
             }

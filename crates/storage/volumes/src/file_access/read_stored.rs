@@ -43,7 +43,7 @@ impl Stored {
         sink(Message::Start(totals))?;
         dirs.into_iter().try_for_each(|entry| sink(Message::Entry(entry)))?;
         if selection.extent == Extent::Tree {
-            self.visit(&|path| files.contains_key(path), &mut |stored, file| {
+            self.read(&|path| files.contains_key(path), &mut |stored, file| {
                 send_file(&files[&stored.path], file.ok_or(io::ErrorKind::InvalidData)?, sink)
             })?;
         } else {
@@ -51,6 +51,14 @@ impl Stored {
         }
         others.into_iter().try_for_each(|entry| sink(Message::Entry(entry)))?;
         Ok(Outcome { totals, ..Outcome::default() })
+    }
+
+    /// Like [`Stored::visit`], for a visitor that reads the files.
+    fn read(&self, is_wanted: &dyn Fn(&[u8]) -> bool, visit: Visit<'_>) -> io::Result<()> {
+        match self {
+            Self::Packed(packed) => packed.read_wanted(is_wanted, visit),
+            Self::Plain(_) => self.visit(is_wanted, visit),
+        }
     }
 
     fn visit(&self, is_wanted: &dyn Fn(&[u8]) -> bool, visit: Visit<'_>) -> io::Result<()> {

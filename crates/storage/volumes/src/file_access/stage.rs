@@ -18,6 +18,7 @@ use super::compare::find_alike;
 use super::entries::{Affected, Budget, SETGID, SETUID, describe, find};
 use super::journal::DirStep;
 use super::owners::set_owner;
+use super::read_ahead::ReadAhead;
 use crate::{Backing, Volumes};
 use slots::{BLOCK_BYTES, SPACE_CHECK_BYTES};
 use unchanged::Unchanged;
@@ -106,19 +107,18 @@ impl Volumes {
         if let Purpose::Upload(owners) = purpose {
             receiver.add_ancestors(owners)?;
         }
-        loop {
-            match source()? {
-                Message::Entry(entry) => receiver.add(entry, source)?,
-                Message::Done(Ok(_)) if receiver.seen.contains_key(receiver.path) => break,
-                Message::Done(Err(failure)) => return Err(failure),
-                _ => return Err(unexpected(receiver.path)),
-            }
+        if purpose == Purpose::Restore {
+            let mut source = ReadAhead::new(source, Target::open(&receiver.change.data)?);
+            receiver.add_all(&mut || source.receive())?;
+        } else {
+            receiver.add_all(source)?;
         }
         receiver.find_databases()?;
         receiver.stage_dependent_files()?;
         receiver.check_quota()?;
         let special = receiver.special.warning("devices, FIFOs and sockets are not copied");
         let privileged = receiver.privileged.warning("setuid and setgid bits are not copied");
+        change.outcome.unchanged = change.unchanged.len() as u64;
         change.outcome.warnings.extend(special.into_iter().chain(privileged));
         Ok(change)
     }
@@ -175,6 +175,17 @@ impl Receiver<'_> {
             }
         }
         Ok(())
+    }
+
+    fn add_all(&mut self, source: Source<'_>) -> Result<(), Failure> {
+        loop {
+            match source()? {
+                Message::Entry(entry) => self.add(entry, source)?,
+                Message::Done(Ok(_)) if self.seen.contains_key(self.path) => return Ok(()),
+                Message::Done(Err(failure)) => return Err(failure),
+                _ => return Err(unexpected(self.path)),
+            }
+        }
     }
 
     fn add(&mut self, mut entry: Entry, source: Source<'_>) -> Result<(), Failure> {

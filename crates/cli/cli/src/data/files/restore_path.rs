@@ -116,7 +116,12 @@ impl PathRestore<'_> {
             };
             stream::print_warnings(session, &outcome);
             let set_aside = format_set_aside(&outcome);
-            writeln!(session.out, "restored {} to {location}{set_aside}", format_totals(outcome.totals));
+            let totals = format_totals(outcome.totals);
+            let unchanged = match outcome.unchanged {
+                0 => String::new(),
+                count => format!(", leaving {} that did not differ", format_files(count)),
+            };
+            writeln!(session.out, "restored {totals} to {location}{unchanged}{set_aside}");
         }
         writeln!(session.out, "the replaced files are kept for 30 days; to undo: {undo}");
         Ok(())

@@ -1,17 +1,16 @@
 //! Writes entries into slots, within the space that the volume and its disk have.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::os::unix::fs::MetadataExt;
 
 use fs_tree::entry::EntryKind;
 use fs_tree::{OpenFile, set_metadata, write_sparse};
 use node_rpc::files::{Entry, Failure};
-use rustix::fs::flistxattr;
 
 use super::{Purpose, Receiver, changed_meanwhile};
 use crate::file_access::compare::Prefix;
-use crate::file_access::entries::{failed, set_time, to_meta};
+use crate::file_access::entries::{failed, to_meta};
 use crate::file_access::journal::{FileStep, slot_name};
 use crate::quota;
 
@@ -32,13 +31,18 @@ impl Receiver<'_> {
         let mut inode = None;
         if self.change.purpose != Purpose::Check {
             let name = slot_name(slot);
-            let written = match self.change.slots.create(&name, kind).map_err(failed("write", &entry.path))? {
-                Some(file) => {
-                    fill(self, &file)?;
-                    finish_file(&file, entry)
-                }
-                None => self.change.slots.handle(&name).and_then(|handle| finish_link(&handle, entry, kind)),
-            };
+            // Most files get their size from their content, which is cheaper.
+            let empty = if matches!(kind, EntryKind::File(_)) { &EntryKind::File(0) } else { kind };
+            let written =
+                match self.change.slots.create(&name, empty).map_err(failed("write", &entry.path))? {
+                    Some(file) => {
+                        fill(self, &file)?;
+                        finish_file(&file, entry, kind)
+                    }
+                    None => {
+                        self.change.slots.handle(&name).and_then(|handle| finish_link(&handle, entry, kind))
+                    }
+                };
             inode = Some(written.map_err(failed("write", &entry.path))?);
         }
         self.change.journal.files.push(FileStep { path: entry.path.clone(), slot, inode });
@@ -104,21 +108,15 @@ impl Receiver<'_> {
     }
 }
 
-/// Sets the metadata of a new regular file, and returns its inode.
-fn finish_file(file: &File, entry: &Entry) -> io::Result<u64> {
-    let meta = to_meta(entry);
-    let created = file.metadata()?;
-    // `set_metadata` resolves a path in /proc for each call, which is a large part of a small file's cost.
-    if meta.attributes.is_empty() && flistxattr(file, &mut [0_u8]) == Ok(0) {
-        if (created.uid(), created.gid()) != (meta.user, meta.group) {
-            fchown(file, Some(meta.user), Some(meta.group))?;
-        }
-        file.set_permissions(Permissions::from_mode(meta.mode))?;
-        set_time(file, entry)?;
-    } else {
-        set_metadata(file, &meta)?;
+/// Sets the size and the metadata of a new regular file, and returns its inode.
+fn finish_file(file: &File, entry: &Entry, kind: &EntryKind) -> io::Result<u64> {
+    let written = file.metadata()?;
+    if let EntryKind::File(size) = *kind
+        && size != written.len()
+    {
+        file.set_len(size)?;
     }
-    Ok(created.ino())
+    set_metadata(file, &to_meta(entry)).map(|()| written.ino())
 }
 
 /// Sets the metadata of a new symbolic link, and returns the inode of either kind of link.

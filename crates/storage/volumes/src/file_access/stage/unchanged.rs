@@ -84,9 +84,6 @@ impl Receiver<'_> {
             && has_metadata(file, metadata, &entry)
             && !self.is_linked_to_unchanged(metadata)
         {
-            if self.change.purpose == Purpose::Restore {
-                fs_tree::drop_cache(&file.file);
-            }
             while next.as_ref().is_some_and(|(_, content)| comparison.matches(file, content)) {
                 next = incoming.receive()?;
             }
