@@ -43,6 +43,7 @@ struct Temporary {
     final_name: OsString,
     /// The mode of the file that the entry replaces.
     former_mode: Option<Mode>,
+    may_exist: bool,
 }
 
 /// Creates entries at paths relative to a destination. The empty path is the destination itself.
@@ -138,10 +139,12 @@ impl Extractor {
 
     /// Gives a complete file its attributes and its name.
     pub(crate) fn commit(&mut self, file: NewFile) -> io::Result<()> {
-        let NewFile { content, attributes, entry } = file;
+        let NewFile { content, attributes, mut entry } = file;
         let applied =
             attributes.map_or(Ok(()), |attributes| self.apply(&content, attributes, FILE_MODE_MASK));
-        self.rename(&entry, applied)
+        self.rename(&entry, applied)?;
+        entry.may_exist = false;
+        Ok(())
     }
 
     /// Creates a symbolic link. Its target is arbitrary, because it is never followed.
@@ -182,7 +185,7 @@ impl Extractor {
         let (parent, final_name) = self.parent_of(path).map_err(describe)?;
         let former_mode = replaceable_mode(&parent, &final_name).map_err(describe)?;
         let name = format!(".stead-{:016x}", rand::random::<u64>()).into();
-        Ok(Temporary { path: path.to_owned(), parent, name, final_name, former_mode })
+        Ok(Temporary { path: path.to_owned(), parent, name, final_name, former_mode, may_exist: true })
     }
 
     /// Gives an entry its final name, if it has been `created`.
@@ -246,7 +249,9 @@ impl Extractor {
 impl Drop for Temporary {
     fn drop(&mut self) {
         // The name remains after a failure, and if both names are links to one file.
-        let _ = fs::unlinkat(&self.parent, &self.name, AtFlags::empty());
+        if self.may_exist {
+            let _ = fs::unlinkat(&self.parent, &self.name, AtFlags::empty());
+        }
     }
 }
 
