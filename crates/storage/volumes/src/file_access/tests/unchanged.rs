@@ -154,8 +154,7 @@ fn content_that_a_pod_changes_after_its_comparison_is_not_staged() {
             Ok(messages.pop().unwrap())
         };
         // A restore would request all of these messages before it compares the first.
-        let upload = Purpose::Upload(Owners::Sender);
-        let staged = live.volumes.stage_files("live", Change::default(), upload, &mut source);
+        let staged = live.volumes.stage_files("live", Change::default(), UPLOAD, &mut source);
         assert!(staged.unwrap_err().message.starts_with("\"/file\" changed in the volume"));
         assert_eq!(live.changes(), 0);
     }
