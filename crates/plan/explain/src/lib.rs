@@ -32,6 +32,7 @@ mod grouping;
 pub mod growth;
 mod illegal_instruction;
 mod image;
+pub mod import;
 pub mod ingress;
 mod inter_pod_affinity;
 mod job;

@@ -64,6 +64,8 @@ pub enum Remedy {
     AdoptPod,
     /// Changes the replica count.
     Scale,
+    /// Continues, finishes or cancels the import of a database.
+    Import,
     /// Brings back a reserved ordinal.
     RestoreOrdinal,
     /// Resumes a Job or CronJob.

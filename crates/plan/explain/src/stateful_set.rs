@@ -46,6 +46,7 @@ impl Explainer<'_> {
         causes.extend(self.rebuildable_members(set));
         causes.extend(self.explain_waits(gc_plan.waiting_on));
         causes.extend(crate::scaling::unfinished_scaling(set));
+        causes.extend(crate::import::unfinished_import(world, set));
         match move_progress(set) {
             Some(progress) => causes.push(progress),
             None if causes.is_empty() => causes.push(healthy_summary(set)),

@@ -36,6 +36,8 @@ macro_rules! cases {
             $($($(Remedy::$remedy => (),)*)*)*
             // These need Traefik and a CA, so `https.rs` pastes them.
             Remedy::InstallIngress | Remedy::RetryOrder => (),
+            // This needs a generated database, so `guides/postgres_import.rs` pastes it.
+            Remedy::Import => (),
             // This needs a disaster recovery, so `protection/recovery.rs` pastes it.
             Remedy::ConfirmRecovery => (),
             // `stead risks` advises these: see `volumes/moves/predictions.rs` and `advice/moves.rs`.
