@@ -143,16 +143,34 @@ pub(crate) async fn capture(
     container: &str,
     command: &[String],
 ) -> Result<Finished, Error> {
-    let url = command_url(session, pod, container, command, Streams { stdin: false, tty: false }).await?;
-    let stream = connect(session, &url).await?.into_stream();
     let mut stdout = Vec::new();
-    let exit_code =
-        match receive(session, stream, async |data| io::Write::write_all(&mut stdout, data)).await? {
-            Outcome::Success => 0,
-            Outcome::ExitCode(code) => code,
-            Outcome::Failed(status) => return Err(Error::from_status(500, &status)),
-        };
+    let output = async |data: &[u8]| io::Write::write_all(&mut stdout, data);
+    let exit_code = feed(session, (pod, container), command, &[], output).await?;
     Ok(Finished { exit_code, stdout: String::from_utf8_lossy(&stdout).into_owned() })
+}
+
+/// Runs a command with a short `input`, and returns its exit code. It leaves the handling of signals unchanged.
+pub(crate) async fn feed(
+    session: &Session,
+    (pod, container): (&Value, &str),
+    command: &[String],
+    input: &[u8],
+    output: impl AsyncFnMut(&[u8]) -> io::Result<()>,
+) -> Result<u8, Error> {
+    let streams = Streams { stdin: !input.is_empty(), tty: false };
+    let url = command_url(session, pod, container, command, streams).await?;
+    let mut stream = connect(session, &url).await?.into_stream();
+    for message in [channels::stdin(input), channels::close_stdin()].into_iter().filter(|_| streams.stdin) {
+        // The receiving side reports why the connection broke.
+        if stream.send(message).await.is_err() {
+            break;
+        }
+    }
+    match receive(session, stream, output).await? {
+        Outcome::Success => Ok(0),
+        Outcome::ExitCode(code) => Ok(code),
+        Outcome::Failed(status) => Err(Error::from_status(500, &status)),
+    }
 }
 
 async fn relay_streams(

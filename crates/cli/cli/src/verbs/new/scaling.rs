@@ -5,8 +5,6 @@
 //!
 //! **Invariant: members are removed only after that program has reported them empty.**
 
-use std::time::Duration;
-
 use apimachinery::annotations::SCALING;
 use apimachinery::meta::ObjectExt;
 use apimachinery::partitions::{self, Scaling};
@@ -14,19 +12,13 @@ use jiff::SignedDuration;
 use serde_json::{Value, json};
 use templates::{CONNECT_ANNOTATION, ConnectInfo, Existing, Manifest, Request};
 
+use super::steps::{self, Steps};
 use crate::api::{PatchType, Url};
 use crate::error::Error;
 use crate::manifests::ResolvedObject;
+use crate::pods;
 use crate::remote::{self, Finished};
 use crate::session::Session;
-use crate::{duration, pods};
-
-/// The exit code with which the program requests another run (`EX_TEMPFAIL`).
-const UNFINISHED: u8 = 75;
-/// Higher exit codes report a signal, as when the container restarts.
-const LAST_OWN_EXIT_CODE: u8 = 127;
-/// The delay between two runs.
-const STEP_DELAY: Duration = Duration::from_secs(1);
 
 /// A request for a number of members, for an existing database that moves its data.
 pub(super) struct Scaler<'a> {
@@ -147,44 +139,30 @@ impl<'a> Scaler<'a> {
     }
 
     async fn run(&self, session: &Session, phase: Phase) -> Result<(), Error> {
-        let steps = self.repeat_steps(session, phase);
-        if self.timeout.is_zero() {
-            return steps.await;
-        }
-        tokio::time::timeout(duration::effective_timeout(self.timeout), steps).await.map_err(|_| {
-            Error::plain(format!(
-                "timed out before the scaling finished: to continue, run {}",
-                session.suggest(&self.arguments())
-            ))
-        })?
+        let resume = session.suggest(&self.arguments());
+        steps::within(self.timeout, ("scaling", &resume), self.repeat_steps(session, phase)).await
     }
 
     async fn repeat_steps(&self, session: &Session, phase: Phase) -> Result<(), Error> {
-        let mut printed = String::new();
+        let mut steps = Steps::new(session);
         loop {
-            let Finished { exit_code, stdout } = match self.step(session, phase).await {
-                Err(error) if is_transient(&error) => {
-                    Finished { exit_code: UNFINISHED, stdout: format!("retrying: {error}") }
+            let run = self.step(session, phase).await;
+            if let Ok(Finished { exit_code, stdout }) = &run {
+                let progress = stdout.trim();
+                if steps::is_refusal(*exit_code) {
+                    let reason =
+                        if progress.is_empty() { &format!("exit code {exit_code}") } else { progress };
+                    let name = self.request.name;
+                    return Err(Error::plain(format!(
+                        "cannot scale {name} to --replicas {}: {reason}",
+                        self.wanted
+                    )));
                 }
-                result => result?,
-            };
-            let progress = stdout.trim();
-            if !matches!(exit_code, 0 | UNFINISHED) && exit_code <= LAST_OWN_EXIT_CODE {
-                let reason = if progress.is_empty() { &format!("exit code {exit_code}") } else { progress };
-                let name = self.request.name;
-                return Err(Error::plain(format!(
-                    "cannot scale {name} to --replicas {}: {reason}",
-                    self.wanted
-                )));
+                steps.report(progress)?;
             }
-            if !progress.is_empty() && progress != printed {
-                session.print_escaped(format!("{progress}\n"))?;
-                progress.clone_into(&mut printed);
-            }
-            if exit_code == 0 {
+            if steps.settle(run.map(|finished| finished.exit_code)).await?.is_some() {
                 return Ok(());
             }
-            tokio::time::sleep(STEP_DELAY).await;
         }
     }
 
@@ -232,15 +210,6 @@ impl Phase {
     }
 }
 
-fn is_database(object: &Value, request: &Request<'_>) -> bool {
+pub(super) fn is_database(object: &Value, request: &Request<'_>) -> bool {
     object["kind"] == "StatefulSet" && object.name() == request.name
-}
-
-/// Returns whether a restart of the pod or of the API server can cause the error.
-fn is_transient(error: &Error) -> bool {
-    match error {
-        Error::Server(status) => !matches!(status.code, 401 | 403),
-        Error::Unreachable(_) | Error::NotRunning { .. } => true,
-        _ => false,
-    }
 }
