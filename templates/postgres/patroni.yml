@@ -44,4 +44,5 @@ postgresql:
   - hostssl  replication  replicator  all  cert map=members
   - hostssl  all          replicator  all  cert map=members
   - hostssl  all          rewinder    all  cert map=members
+  - host     all          +stead_closed  all  reject  # This role exists only during an import
   - hostssl  all          all         all  scram-sha-256
