@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import credentials
+import import_monitor
 import probes
 import readiness
 import slots
@@ -111,7 +112,7 @@ class Reconciler:
 
 def main() -> None:
     reconciler, monitor, reported = Reconciler(), Monitor(), None
-    for task in monitor.run, probes.serve:
+    for task in monitor.run, probes.serve, import_monitor.run:
         threading.Thread(target=task, daemon=True).start()
     while True:
         cursor = None

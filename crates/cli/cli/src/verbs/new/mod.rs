@@ -4,8 +4,10 @@ mod changes;
 mod cluster;
 mod delete;
 mod files;
+mod import;
 mod members;
 mod scaling;
+mod steps;
 mod storage_class;
 mod wait;
 
@@ -23,6 +25,7 @@ use crate::error::Error;
 use crate::manifests::ResolvedObject;
 use crate::session::Session;
 use changes::Changes;
+use import::{ImportFlags, Importer};
 use scaling::Scaler;
 
 const PASSWORD_LENGTH: usize = 32;
@@ -85,6 +88,8 @@ pub struct New {
     /// Delete the database with its volumes and passwords
     #[arg(long, requires = "app", group = "mode")]
     delete_data: bool,
+    #[command(flatten)]
+    import: ImportFlags,
     /// With --apply, wait until the database is ready
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_value_t = true, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
     wait: bool,
@@ -146,6 +151,7 @@ impl New {
                 }
                 manifest
             }
+            session if self.import.ends_import() => return self.importer(&session?, &request).end().await,
             // No cluster is configured. One that is configured but unreachable is an error.
             Err(Error::NotRunning { cause, .. } | Error::NoKubeconfig(cause))
                 if !(self.apply || self.diff || self.delete || self.delete_data) =>
@@ -172,6 +178,7 @@ impl New {
                 request.namespace, request.app, request.name
             )));
         };
+        self.importer(session, request).check_deletion().await?;
         delete::run(session, request, &regenerate(catalog, request, &existing), self.delete_data).await
     }
 
@@ -226,13 +233,23 @@ impl New {
                 .try_for_each(|hazard| session.eprintln(format!("Warning: {}", hazard.message)));
         }
         check_hazards(&session.out, hazards)?;
+        let importer = self.importer(session, request);
+        let import = importer.before_apply(catalog, existing.as_ref(), &mut objects, self.wait).await?;
         if let Some(scaler) = &scaler {
             scaler.before_apply(session, self.wait).await?;
             scaler.permit(session, &mut objects).await?;
         }
         cluster::apply(session, &objects, existing.is_none()).await?;
         cluster::report_leftovers(session, &previous, &manifest).await?;
+        if let Some(import) = import {
+            wait::until_ready(session, request, &objects, false, self.timeout).await?;
+            return importer.start(&import).await;
+        }
         self.finish(session, catalog, request, &objects, scaler).await
+    }
+
+    fn importer<'a>(&'a self, session: &'a Session, request: &'a Request<'a>) -> Importer<'a> {
+        Importer { session, request, flags: &self.import, timeout: self.timeout }
     }
 
     /// Returns the hazards that follow from the state of the cluster.
