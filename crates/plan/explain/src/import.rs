@@ -12,6 +12,8 @@ pub const SOURCE: &str = "import.stead.dev/source";
 pub const STATE: &str = "import.stead.dev/state";
 /// On a StatefulSet: why the last command of its import has failed. On its pod: why the import has stopped since.
 pub const ERROR: &str = "import.stead.dev/error";
+/// On a pod: its data is closed by an import that its StatefulSet does not record, as after a restore.
+const UNRECORDED: &str = "import.stead.dev/unrecorded";
 
 /// The last step of an import that a command has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,13 @@ impl State {
 /// Returns the unfinished import, if any. Only an error makes it a problem, because a copy has no time limit.
 pub(crate) fn unfinished_import(world: &World, set: &StatefulSet) -> Option<Cause> {
     let meta = &set.metadata;
+    let subject = format!("statefulset/{} is closed to clients", name(meta));
+    if annotation(meta, STATE).is_none() {
+        world.pods.owned_by(meta).find_map(|pod| annotation(&pod.metadata, UNRECORDED))?;
+        let advice = "restore a copy from after the import; if the import still runs, repeat its command";
+        let cause = Cause::new(format!("{subject}, because its data is from the middle of an import"));
+        return Some(cause.fix(advice.to_owned()));
+    }
     let (state, source) = (State::parse(annotation(meta, STATE)?)?, annotation(meta, SOURCE)?);
     let app = shell_quote(label(meta, "app.kubernetes.io/name")?);
     let run = |text: &str, flags: &str| {
@@ -63,7 +72,6 @@ pub(crate) fn unfinished_import(world: &World, set: &StatefulSet) -> Option<Caus
         }
         State::Cancelling => (format!("while it cancels its import of {source}"), "--cancel-import"),
     };
-    let subject = format!("statefulset/{} is closed to clients", name(meta));
     let monitors = world.pods.owned_by(meta).filter(|_| matches!(state, State::Copying | State::Copied));
     let mut errors = monitors.filter_map(|pod| annotation(&pod.metadata, ERROR));
     let (cause, advice) = match annotation(meta, ERROR).or_else(|| errors.next()) {

@@ -21,7 +21,7 @@ use super::scaling::is_database;
 use crate::error::Error;
 use crate::manifests::ResolvedObject;
 use crate::session::Session;
-use program::{Declaration, Input, Phase, Place, Program, Report};
+use program::{Declaration, Input, Location, Phase, Program, Report};
 use record::Record;
 use source::Source;
 
@@ -35,7 +35,7 @@ const ID_LENGTH: usize = 12;
 /// The flags of `new` for an import.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ImportFlags {
-    /// Copy a running server into the empty database: sts/NAME, pod/NAME or a URL. `$STEAD_IMPORT_PASSWORD` overrides its password
+    /// Copy a running server into the empty database: sts/NAME, pod/NAME or a URL
     #[arg(long, value_name = "SOURCE", requires = "apply", conflicts_with_all = OTHER_MODES)]
     import_from: Option<String>,
     /// With --import-from, restart the source once if its settings must change
@@ -68,7 +68,7 @@ pub(super) struct Importer<'a> {
 }
 
 impl Importer<'_> {
-    /// Checks and records the import that the flags request, and puts the logins and settings that it brings into `objects`.
+    /// Checks and records the requested import, and puts the logins and settings that it brings into `objects`.
     pub(super) async fn before_apply(
         &self,
         catalog: &Catalog,
@@ -149,7 +149,7 @@ impl Importer<'_> {
             add_options(&mut input, &secret.object, self.request)?;
         }
         let pod = check_pod::start(self.session, self.request, set, objects).await?;
-        let report = self.run(declaration, Phase::Check, Place::Pod(&pod), &input).await;
+        let report = self.run(declaration, Phase::Check, Location::Pod(&pod), &input).await;
         check_pod::remove(self.session, self.request).await?;
         let Report { mut plan, secret, settings, .. } = self.accept(&record, report?)?;
         for (key, value) in &settings {
@@ -160,7 +160,7 @@ impl Importer<'_> {
             input.set(&format!("{}{key}", program::SECRET_PREFIX), value);
         }
         if let Some((_, declaration)) = &target {
-            self.accept(&record, self.run(declaration, Phase::Vacant, Place::Primary, &input).await?)?;
+            self.accept(&record, self.run(declaration, Phase::Vacant, Location::Primary, &input).await?)?;
         }
         if !plan.hazards.is_empty() {
             plan.effects.clear();
@@ -228,7 +228,7 @@ impl Importer<'_> {
         let (session, name) = (self.session, self.request.name);
         let (set, declaration) = self.deployed().await?;
         record.publish(session, name, state, None).await?;
-        let report = self.run(&declaration, phase, Place::Primary, &self.input(record, &set)).await?;
+        let report = self.run(&declaration, phase, Location::Primary, &self.input(record, &set)).await?;
         if report.is_unstarted() {
             Record::remove(session, name).await?;
         } else if let Some(error) = report.error() {
@@ -241,10 +241,10 @@ impl Importer<'_> {
         &self,
         declaration: &Declaration,
         phase: Phase,
-        place: Place<'_>,
+        location: Location<'_>,
         input: &Input,
     ) -> Result<Report, Error> {
-        let program = Program { session: self.session, declaration, phase, place };
+        let program = Program { session: self.session, declaration, phase, location };
         super::steps::within(self.timeout, ("import", "the same command"), program.complete(input)).await
     }
 

@@ -91,7 +91,7 @@ impl Phase {
 
 /// Where the program runs.
 #[derive(Clone, Copy)]
-pub(super) enum Place<'a> {
+pub(super) enum Location<'a> {
     Pod(&'a Value),
     /// The pod that the Service for writes selects at the time of each run.
     Primary,
@@ -161,7 +161,7 @@ pub(super) struct Program<'a> {
     pub(super) session: &'a Session,
     pub(super) declaration: &'a Declaration,
     pub(super) phase: Phase,
-    pub(super) place: Place<'a>,
+    pub(super) location: Location<'a>,
 }
 
 impl Program<'_> {
@@ -202,7 +202,7 @@ impl Program<'_> {
     async fn find_pod(&self) -> Result<Option<Value>, Error> {
         let session = self.session;
         let is_running = |pod: &Value| pod["status"]["phase"] == "Running" && !pod.is_terminating();
-        if let Place::Pod(pod) = self.place {
+        if let Location::Pod(pod) = self.location {
             let current = session.api.find(&session.url("pods", pod.name()).await?).await?;
             let stopped = || Error::plain(format!("pod/{} has stopped: run this command again", pod.name()));
             return current.filter(is_running).ok_or_else(stopped).map(Some);
