@@ -8,6 +8,7 @@ mod limits;
 mod mariadb;
 mod mongodb;
 mod mysql;
+mod mysql_import;
 mod mysql_lifecycle;
 mod mysql_outage;
 mod passwords;
