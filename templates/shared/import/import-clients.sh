@@ -90,7 +90,11 @@ can_log_in() {
 connect_source() {
   local cipher
   choose_tls
-  if accepts stead_import "$source_password"; then source_user=stead_import; fi
+  if source_user=stead_import source_sql 'DO 1' 2> login; then
+    source_user=stead_import
+  elif grep -E '^ERROR (200[2356]|2013)' login >&2; then
+    return 1
+  fi
   source_release=$(source_sql 'SELECT @@version')
   # shellcheck disable=SC2034
   source_version=$(version_number "$source_release")

@@ -24,10 +24,14 @@ dump_triggers_and_events() {
 }
 
 load_definitions() {
-  # MySQL 5.7 omits its default collation from definitions, and later versions have another default
+  if ((source_version >= 800)); then
+    target_client --comments
+    return
+  fi
+  # MySQL 5.7 omits its default collation from definitions, and has an SQL mode that later versions reject
   {
-    is_mariadb || ((source_version >= 800)) || echo 'SET default_collation_for_utf8mb4 = utf8mb4_general_ci;'
-    cat
+    echo 'SET default_collation_for_utf8mb4 = utf8mb4_general_ci;'
+    LC_ALL=C sed -E '\|^/\*!50003 SET sql_mode|s/NO_AUTO_CREATE_USER,|,?NO_AUTO_CREATE_USER//'
   } | target_client --comments
 }
 

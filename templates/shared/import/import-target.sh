@@ -1,7 +1,7 @@
 #!/bin/bash
 # Closes and opens the target. import.sh sources this file.
 declare -A input secret
-declare user_schemas account internal_users origin
+declare user_schemas account has_host_name internal_users origin
 
 # The servers unlock the Secret's accounts at each start. So these instead require a certificate that does not exist.
 closed_subject='/CN=closed until the import is finished'
@@ -46,7 +46,8 @@ prepare_target() {
 
 close_target() {
   target_sql "SELECT CONCAT('ALTER USER ', $account, ' REQUIRE SUBJECT ''$closed_subject'';') FROM mysql.user
-    WHERE host NOT IN ('', 'localhost') AND user != 'replication' AND ssl_type = ''" | target_client
+    WHERE host NOT IN ('', 'localhost') AND NOT $has_host_name AND user != 'replication' AND ssl_type = ''" |
+    target_client
   # KILL fails for a session that has ended meanwhile
   target_sql "SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist
     WHERE host LIKE '%:%' AND user NOT IN ('replication', 'system user')" |

@@ -171,26 +171,34 @@ cancel() {
 
 # Usage: is_transient STATUS. Succeeds after a signal, a lost connection, a change of the primary or a conflict.
 is_transient() {
-  local connection='200[2356]|2013|2026|1040|1053|1317|1927' role='1047|1290|1836' conflict='1205|1213|1412|3101'
+  local connection='200[2356]|2013|2026|1040|1053|1317|1927' role='1047|1290|1836'
+  local conflict='1205|1213|1412|3101'
   grep -qE "(ERROR |error: |\()($connection|$role|$conflict)\b" errors || { (($1 > 128)) && ! grep -q ERROR errors; }
 }
 
-# Explains a failed client, and turns it into a retry if it has lost a server. After any other failure, the
-# application gets the source back.
+explain() {
+  case $1 in
+    'ERROR '@(1045|1130|1698|3118|4151)*)
+      report_error "cannot log in ($1): set STEAD_IMPORT_PASSWORD to the password of ${input[SOURCE_USER]:-root}," \
+        'or give a URL with an administrator that can log in over the network' ;;
+    'ERROR '200[235]*)
+      report_error "cannot connect ($1): check that the server runs, and that no NetworkPolicy or firewall blocks" \
+        "the pods of ${input[NAME]}" ;;
+    *) report_error "$1" ;;
+  esac
+}
+
+# Turns the failure of a client into a retry or a refusal. After a refusal, the application gets the source back.
 on_exit() {
   local status=$1 error
   set +e
   if [[ $status != @(0|75|78) ]]; then
     error=$(grep -E -m 1 '^(ERROR|[a-z-]+dump:)' errors || tail -n 1 errors)
     if [[ $phase != @(check|vacant) ]] && is_transient "$status"; then
-      progress "trying again after: ${error:-a signal}"
+      progress "trying again after ${error:-a signal}"
       status=75
-    elif [[ $error == 'ERROR '@(1045|1130|1698|3118|4151)* ]]; then
-      report_error "cannot log in to $origin ($error): set STEAD_IMPORT_PASSWORD to the password of" \
-        "${input[SOURCE_USER]:-root}, or give a URL with an administrator that can log in over the network"
-      status=78
     else
-      report_error "${error:0:500}"
+      explain "${error:0:500}"
       status=78
     fi
   fi

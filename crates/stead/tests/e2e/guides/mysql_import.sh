@@ -1,11 +1,11 @@
 #!/bin/bash
 # The steps of mysql_import.rs, which use the functions of mysql.sh.
-declare app pods
+declare app pods output
 options=(--memory 512Mi)
 [ "$app" = mariadb ] || options=(--replicas 3 --set replication=group)
 
 new() { stead new "$app" shop "$@"; }
-import() { new --import-from sts/old --apply "${options[@]}" --set plaintext=true "$@"; }
+import() { new --import-from sts/old --apply "${options[@]}" --set plaintext=true; }
 equals() { [ "$("${@:2}")" = "$1" ] || { echo "expected $1, but got $("${@:2}")"; return 1; }; }
 primary() { stead get svc shop -o 'jsonpath={.spec.selector.statefulset\.kubernetes\.io/pod-name}'; }
 
@@ -72,7 +72,8 @@ check_refusals() {
   old 'create table store.heap (n int primary key) engine = MyISAM; create table store.keyless (n int);
     create view store.broken as select n from store.heap; alter table store.heap change n m int;
     create user visitor@"laptop.example"'
-  prints 'cannot be replicated (store.heap)' import --setting lower_case_table_names=0
+  prints 'cannot be replicated (store.heap)' new --import-from sts/old --apply "${options[@]}" \
+    --setting lower_case_table_names=0
   refusal=$output
   for text in 'primary key, which replication needs (store.keyless)' 'do not work (store.broken)' \
     "('visitor'@'laptop.example')" 'use --setting lower_case_table_names=1'; do
