@@ -29,12 +29,6 @@ show_accounts() {
     source_sql | sed 's/$/;/'
 }
 
-# Usage: run_except_errors CODES. Runs the statements in stdin on the target, and ignores errors that match the pattern.
-run_except_errors() {
-  target_client --force 2> forced || grep -q ^ERROR forced
-  ! grep ^ERROR forced | grep -vE "^ERROR ($1) " >&2 || return 1
-}
-
 drop_accounts() {
   local accounts roles user
   accounts=$(recorded accounts)
@@ -74,8 +68,9 @@ copy_grants() {
     s/ IDENTIFIED (BY PASSWORD '[^']*'|VIA $method( OR $method)*)//
     s/^(GRANT [A-Z_,]*)SET_USER_ID/\1SET_ANY_DEFINER,ALLOW_NONEXISTENT_DEFINER/
     s/$/;/" > grants.sql
+  target_client --force < grants.sql 2> grant-errors || grep -q ^ERROR grant-errors
   # A source keeps the grants on tables (1146) and columns (1054) that were dropped
-  run_except_errors '1146|1054' < grants.sql
+  if grep ^ERROR grant-errors | grep -vE '^ERROR (1146|1054) ' >&2; then return 1; fi
 }
 
 # Prints the statements that unlock the copied accounts, except for those that were locked before the import

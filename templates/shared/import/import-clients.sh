@@ -26,9 +26,9 @@ for_each() {
 
 client=mysql
 ! is_mariadb || client=mariadb
-# Sessions ignore the servers' custom defaults
+# Sessions ignore the servers' custom defaults. A binary collation can be compared with any other.
 client_options=(--binary-mode --raw --batch --skip-column-names --skip-reconnect --connect-timeout=10
-  --init-command="SET NAMES utf8mb4, sql_mode = '', time_zone = '+00:00', autocommit = ON,
+  --init-command="SET NAMES utf8mb4 COLLATE utf8mb4_bin, sql_mode = '', time_zone = '+00:00', autocommit = ON,
     sql_select_limit = 18446744073709551615, sql_big_selects = ON, sql_safe_updates = OFF,
     net_read_timeout = 3600, net_write_timeout = 3600, wait_timeout = 86400 /*M! , max_statement_time = 0 */
     /*!50708 , max_execution_time = 0 */ /*!80003 , information_schema_stats_expiry = 0 */")

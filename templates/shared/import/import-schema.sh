@@ -12,7 +12,17 @@ dump() {
   [ "$names" ] || return 0
   mapfile -t databases <<< "$names"
   source_client "${program[@]}" --no-data --no-tablespaces --skip-lock-tables --skip-add-locks --skip-comments "$@" \
-    --databases -- "${databases[@]}"
+    --databases -- "${databases[@]}" | modernize
+}
+
+# MySQL 5.7 omits its default collation from definitions, and has an SQL mode that later versions reject
+modernize() {
+  if ((source_version >= 800)); then
+    cat
+  else
+    echo 'SET default_collation_for_utf8mb4 = utf8mb4_general_ci;'
+    LC_ALL=C sed -E '\|^/\*!50003 SET sql_mode|s/NO_AUTO_CREATE_USER,|,?NO_AUTO_CREATE_USER//'
+  fi
 }
 
 dump_schema() { dump --routines --skip-triggers; }
@@ -21,18 +31,6 @@ dump_schema() { dump --routines --skip-triggers; }
 dump_triggers_and_events() {
   dump --no-create-db --no-create-info --triggers --events |
     LC_ALL=C sed -E '\|^/\*!50106 CREATE|s/( ON COMPLETION (NOT )?PRESERVE) ENABLE /\1 DISABLE /'
-}
-
-load_definitions() {
-  if ((source_version >= 800)); then
-    target_client --comments
-    return
-  fi
-  # MySQL 5.7 omits its default collation from definitions, and has an SQL mode that later versions reject
-  {
-    echo 'SET default_collation_for_utf8mb4 = utf8mb4_general_ci;'
-    LC_ALL=C sed -E '\|^/\*!50003 SET sql_mode|s/NO_AUTO_CREATE_USER,|,?NO_AUTO_CREATE_USER//'
-  } | target_client --comments
 }
 
 # Leaves the definitions in schema.sql. The checksum omits the counters.
@@ -53,7 +51,7 @@ copy_schema() {
   databases=$({ recorded databases; list_databases; } | LC_ALL=C sort -u)
   record databases "$databases"
   drop_databases "$databases"
-  load_definitions < schema.sql
+  target_client --comments < schema.sql
   compare_columns
   record schema "$checksum"
 }
@@ -89,16 +87,14 @@ drop_triggers_and_events() {
       FROM information_schema.events WHERE event_schema $user_schemas" | target_client
 }
 
-copy_triggers_and_events() { dump_triggers_and_events | load_definitions; }
+copy_triggers_and_events() { dump_triggers_and_events | target_client --comments; }
 
-# Prints the statements that enable the source's enabled events. Without DEFINER, they would change the definer.
+# Prints the statements that replace the disabled events. ALTER EVENT would change their definer and their collation.
 enable_events() {
-  local host="SUBSTRING_INDEX(definer, '@', -1)" condition="status = 'ENABLED'"
-  # The target's scheduler always runs, so the events of a source without one stay disabled
-  is_mariadb || condition+=" AND 'SET GLOBAL event_scheduler = ON' IN (SELECT statement FROM stead_import.reopen)"
-  source_sql "SELECT CONCAT('ALTER DEFINER = ', QUOTE(LEFT(definer, CHAR_LENGTH(definer) - CHAR_LENGTH($host) - 1)),
-      IF($host = '', '', CONCAT('@', QUOTE($host))), ' EVENT ', $(qualified event_schema event_name), ' ENABLE;')
-    FROM information_schema.events WHERE event_schema $user_schemas AND $condition"
+  local had_scheduler
+  had_scheduler=$(source_sql "SELECT COUNT(*) FROM stead_import.reopen WHERE statement LIKE 'SET % event_scheduler %'")
+  # MySQL's scheduler always runs in the target, so the events of a source without one stay disabled
+  if is_mariadb || [ "$had_scheduler" != 0 ]; then dump --no-create-db --no-create-info --skip-triggers --events; fi
 }
 
 # A counter can be ahead of the rows, and its values must not be used again

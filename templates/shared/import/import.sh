@@ -118,7 +118,7 @@ hand_over() {
   progress 'all tables are equal'
   copy_counters
   copy_triggers_and_events
-  opening=$(unlock_accounts; enable_events)
+  opening=$({ unlock_accounts; enable_events; } | base64 -w 0)
   record opening "$opening"
   retire_source
   must_reopen=false
@@ -140,9 +140,7 @@ finish() {
     fi
   fi
   if [ "$stage" ]; then
-    # An event that has run for the last time is gone
-    recorded opening > opening.sql
-    run_except_errors 1539 < opening.sql
+    recorded opening | base64 -d | target_client --comments
     open_target
   fi
   progress "${input[NAME]} is open, and $origin rejects its clients from now on"
@@ -181,7 +179,7 @@ explain() {
     'ERROR '@(1045|1130|1698|3118|4151)*)
       report_error "cannot log in ($1): set STEAD_IMPORT_PASSWORD to the password of ${input[SOURCE_USER]:-root}," \
         'or give a URL with an administrator that can log in over the network' ;;
-    'ERROR '200[235]*)
+    'ERROR 200'[235]*)
       report_error "cannot connect ($1): check that the server runs, and that no NetworkPolicy or firewall blocks" \
         "the pods of ${input[NAME]}" ;;
     *) report_error "$1" ;;

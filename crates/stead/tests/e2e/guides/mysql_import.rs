@@ -21,11 +21,15 @@ fn check(app: &str, image: &str) {
     let guide = Guide::open(&format!("databases/{app}.md"));
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/guides");
     let step = |command: &str| {
-        guide.shell(stead, &format!("source '{dir}/mysql.sh' {app} 3; source '{dir}/mysql_import.sh'; {command}"))
+        guide.shell(
+            stead,
+            &format!("source '{dir}/mysql.sh' {app} 3; source '{dir}/mysql_import.sh'; {command}"),
+        )
     };
     step(&format!("create_source {image} < '{dir}/mysql_import.sql'"));
-    let write =
-        format!("sleep 0.2; MYSQL_PWD=swordfish {app} -h old -u root store -e \"replace into written values ($n)\"");
+    let write = format!(
+        "sleep 0.2; MYSQL_PWD=swordfish {app} -h old -u root store -e \"replace into written values ($n)\""
+    );
     let writer = Writer::start(stead, "writer", image, &write);
 
     step("check_refusals; check_first_copy");

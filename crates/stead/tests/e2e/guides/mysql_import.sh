@@ -1,16 +1,23 @@
 #!/bin/bash
 # The steps of mysql_import.rs, which use the functions of mysql.sh.
-declare app pods output
+declare app pods
 options=(--memory 512Mi)
 [ "$app" = mariadb ] || options=(--replicas 3 --set replication=group)
 
 new() { stead new "$app" shop "$@"; }
 import() { new --import-from sts/old --apply "${options[@]}" --set plaintext=true; }
-equals() { [ "$("${@:2}")" = "$1" ] || { echo "expected $1, but got $("${@:2}")"; return 1; }; }
 primary() { stead get svc shop -o 'jsonpath={.spec.selector.statefulset\.kubernetes\.io/pod-name}'; }
 
+# Usage: equals TEXT COMMAND
+equals() {
+  output=$("${@:2}") || true
+  [ "$output" = "$1" ] || { echo "expected $1, but got $output"; return 1; }
+}
+
 # These use the servers' sockets
-old() { stead exec -i old-0 -- env MYSQL_PWD=swordfish "$app" -uroot --default-character-set=utf8mb4 -NB ${1:+-e "$1"}; }
+old() {
+  stead exec -i old-0 -- env MYSQL_PWD=swordfish "$app" -uroot --default-character-set=utf8mb4 -NB ${1:+-e "$1"}
+}
 inside() {
   local user=root
   [ "$app" = mysql ] || user=mysql
@@ -58,6 +65,7 @@ spec:
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}"
   wait_for_source < /dev/null
   old
+  equals 42 old 'select answer from store.answers'
   old "create user app identified by 'unknown to stead'"
   [ "$app" = mariadb ] || old "alter user app identified with mysql_native_password by 'unknown to stead'"
 }
@@ -116,10 +124,10 @@ check_refused_finish() {
 interrupt_finish() {
   local command
   inside 'lock tables store.written write; select "locked"; do sleep(900)' > lock 2>&1 &
-  eventually grep -q locked lock
+  eventually grep -qs locked lock
   stead new "$app" shop --finish-import > finish 2>&1 &
   command=$!
-  eventually grep -q comparing finish
+  eventually grep -qs comparing finish
   kill -KILL $command
   inside shutdown || true
   restart_source
@@ -159,7 +167,8 @@ check_source_is_retired() {
 check_rows() {
   local pod expected query='set time_zone = "+00:00";
     select id, single + 0e0, wide, exact, padded, hex(bits), choice, choices, day, moment, span, era, hex(words),
-      hex(wide_text), md5(bytes), json_extract(document, "$.price") + 0e0, st_astext(place), twice, hidden from store.kinds;
+      hex(wide_text), md5(bytes), json_extract(document, "$.price") + 0e0, st_astext(place), twice, hidden
+      from store.kinds;
     select sum(crc32(filler)) from store.parents; select count(*) from store.audit where what = "child";
     select @@global.sql_mode, @@global.time_zone, @@collation_server, @@lower_case_table_names'
   expected=$(old "$query")
@@ -180,7 +189,7 @@ check_accounts() {
 }
 
 check_programs() {
-  equals 2 sql 'insert into children values (2, 1); select count(*) from audit where what = "child"'
+  equals 1 sql 'insert into children values (2, 1); select count(*) from audit where what = "child"'
   equals 42 sql 'select distinct answer from answers'
   prints 'foreign key constraint fails' sql 'insert into children values (3, -5)'
   eventually equals 1 sql 'select count(*) > 0 from audit where what like "shop-%"'

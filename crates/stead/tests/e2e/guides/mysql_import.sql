@@ -36,6 +36,7 @@ GRANT reader TO analyst;
 /*!80000 SET DEFAULT ROLE reader TO analyst */;
 /*M! SET DEFAULT ROLE reader FOR analyst */;
 GRANT INSERT (what) ON audit TO analyst;
+GRANT SELECT ON children TO analyst;
 CREATE USER former IDENTIFIED BY 'former' ACCOUNT LOCK;
 CREATE TABLE dropped (n INT);
 GRANT SELECT ON dropped TO analyst;
