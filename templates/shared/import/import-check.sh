@@ -52,18 +52,20 @@ check_role() {
 check_tables() {
   local tables="SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables
     WHERE table_schema $user_schemas" sequences
+  local lacks_columns='(BINARY table_schema, BINARY table_name) NOT IN
+    (SELECT BINARY table_schema, BINARY table_name FROM information_schema.columns'
   reject_rows "$tables AND table_type = 'BASE TABLE' AND engine != 'InnoDB'" \
     "$origin has tables that cannot be replicated" 'run ALTER TABLE … ENGINE = InnoDB for each'
   reject_rows "$tables AND table_type = 'SYSTEM VERSIONED'" \
     "$origin has tables whose history the import cannot copy" 'drop their system versioning, or import a dump'
-  reject_rows "$tables AND table_type = 'VIEW' AND table_comment LIKE '%references invalid%'" \
+  # MySQL marks such a view, and MariaDB lists no columns for it
+  reject_rows "$tables AND table_type = 'VIEW' AND (table_comment LIKE '%references invalid%' OR $lacks_columns))" \
     "$origin has views that do not work" 'correct or drop them'
   reject_rows "SELECT DISTINCT QUOTE(HEX(table_name)) FROM information_schema.columns
       WHERE CONCAT(table_schema, table_name, column_name) RLIKE '[[:cntrl:]]'" \
     "$origin has tables with control characters in a name, here in hexadecimal" 'rename them or their columns'
   if is_mariadb || [ "${REPLICATION-}" = group ]; then
-    reject_rows "$tables AND table_type = 'BASE TABLE' AND (BINARY table_schema, BINARY table_name) NOT IN
-        (SELECT BINARY table_schema, BINARY table_name FROM information_schema.columns WHERE column_key = 'PRI')" \
+    reject_rows "$tables AND table_type = 'BASE TABLE' AND $lacks_columns WHERE column_key = 'PRI')" \
       "$origin has tables without a primary key, which replication needs" \
       'add one to each, such as with ALTER TABLE … ADD row_id SERIAL PRIMARY KEY INVISIBLE'
   fi

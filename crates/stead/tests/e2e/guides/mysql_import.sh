@@ -94,7 +94,7 @@ check_refusals() {
   login old root swordfish 'select connection_id(); do sleep(900)' $plaintext > session 2>&1 &
   session=$!
   eventually test -s session
-  prints 'would reject them' new --import-from sts/old --apply --yes
+  prints 'would reject them' new --import-from sts/old --apply
   old "kill $(< session)"
   wait $session || true
   prints NotFound stead get sts shop
