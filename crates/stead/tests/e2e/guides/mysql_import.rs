@@ -37,7 +37,8 @@ fn check(app: &str, image: &str) {
     step("check_refused_finish; interrupt_finish; check_cancel");
     writer.wait_for_ack_after(writer.wait_for_ack_after(0) + 1);
 
-    step("check_occupied_target; import; change_source; interrupt_finish; new --finish-import");
+    step("check_occupied_target; check_lost_record");
+    step("import; change_source; interrupt_finish; new --finish-import");
     step("check_source_is_retired");
     assert_no_lost_writes(writer.finish(), &step("sql 'select concat(\"w\", n) from written'"));
     step("check_rows; check_accounts; check_programs");

@@ -74,29 +74,71 @@ wait_for_source() { stead wait --for=create pod/old-0 && stead wait --for=condit
 restart_source() { stead delete pod old-0 && wait_for_source; }
 source_state() { old 'show databases; select user, host from mysql.user order by 1, 2; select @@read_only'; }
 
-check_refusals() {
-  local plaintext=--skip-ssl session
-  source_state > before
+# Usage: also_printed TEXTS. Checks the output of the last `prints`.
+also_printed() {
+  local all=$output text
+  for text; do prints "$text" echo "$all"; done
+}
+
+check_refused_objects() {
   old 'create table store.heap (n int primary key) engine = MyISAM; create table store.keyless (n int);
     create view store.broken as select n from store.heap; alter table store.heap change n m int;
     create user visitor@"laptop.example"'
   prints 'cannot be replicated (store.heap)' new --import-from sts/old --apply "${options[@]}" \
     --setting lower_case_table_names=0
-  refusal=$output
-  for text in 'primary key, which replication needs (store.keyless)' 'do not work (store.broken)' \
-    "('visitor'@'laptop.example')" 'use --setting lower_case_table_names=1'; do
-    prints "$text" echo "$refusal"
-  done
+  also_printed 'primary key, which replication needs (store.keyless)' 'do not work (store.broken)' \
+    "('visitor'@'laptop.example')" 'use --setting lower_case_table_names=1'
   old 'drop table store.heap, store.keyless; drop view store.broken; drop user visitor@"laptop.example"'
-  STEAD_IMPORT_PASSWORD=wrong prints 'set STEAD_IMPORT_PASSWORD' import
+}
 
-  [ "$app" = mariadb ] || plaintext=--ssl-mode=DISABLED
-  login old root swordfish 'select connection_id(); do sleep(900)' $plaintext > session 2>&1 &
-  session=$!
+check_refused_mysql() {
+  old 'create user replication; alter user former identified by "second" retain current password;
+    install plugin mysql_no_login soname "mysql_no_login.so"; create user ghost identified with mysql_no_login;
+    create definer = root@"10.1.1.1" procedure store.orphan() do 1'
+  prints "uses itself ('replication'@'%')" import
+  also_printed "two passwords ('former'@'%')" "'ghost'@'%' uses mysql_no_login" 'not copied (root@10.1.1.1)'
+  old 'drop user replication, ghost; alter user former identified by "former"; alter user former discard old password;
+    drop procedure store.orphan'
+}
+
+check_refused_mariadb() {
+  old 'create sequence store.cached; create table store.history (n int primary key) with system versioning;
+    install soname "auth_ed25519"; create user ghost identified via ed25519 using password("x")'
+  open_session stead exec old-0 -- env MYSQL_PWD=swordfish mariadb store --unbuffered -NBe "$idle"
+  prints 'Galera rejects (store.cached)' import
+  also_printed 'cannot copy (store.history)' "'ghost'@'%' uses ed25519" 'root@localhost cannot be blocked'
+  old "kill $(< session); drop sequence store.cached; drop table store.history; drop user ghost"
+}
+
+check_refused_roles() {
+  STEAD_IMPORT_PASSWORD=wrong prints 'set STEAD_IMPORT_PASSWORD' import
+  prints 'cannot block the other accounts' new --import-from mysql://clerk:till@old --apply
+  old 'set global read_only = on'
+  prints 'is read-only' import
+  old 'set global read_only = off; change master to master_host = "127.0.0.1", master_port = 1, master_user = "none";
+    start slave'
+  prints 'is a replica' import
+  old 'stop slave; reset slave all'
+}
+
+# Usage: open_session COMMAND. The command runs `idle`, so the file `session` gets its ID.
+idle='select connection_id(); do sleep(900)'
+open_session() {
+  rm -f session
+  "$@" > session 2> /dev/null &
   eventually test -s session
+}
+
+check_refusals() {
+  local plaintext=--skip-ssl
+  source_state > before
+  check_refused_objects
+  "check_refused_$app"
+  check_refused_roles
+  [ "$app" = mariadb ] || plaintext=--ssl-mode=DISABLED
+  open_session login old root swordfish "$idle" $plaintext
   prints 'would reject them' new --import-from sts/old --apply
   old "kill $(< session)"
-  wait $session || true
   prints NotFound stead get sts shop
   equals "$(< before)" source_state
 }
@@ -114,8 +156,11 @@ check_first_copy() {
 }
 
 check_refused_finish() {
+  old 'alter table store.audit add note text'
   old 'xa start "open"; insert into store.parents values (-1, ""); xa end "open"; xa prepare "open"'
   prints 'has prepared XA transactions' new --finish-import
+  also_printed 'the schema has changed'
+  equals note inside 'select column_name from information_schema.columns where column_name = "note"'
   login old root swordfish 'xa rollback "open"'
   check_target_is_closed
 }
@@ -143,6 +188,16 @@ check_cancel() {
   equals ON login old clerk till 'select @@event_scheduler'
   prints 'is locked' login old former former 'do 1'
   equals 0 sql 'select count(*) from information_schema.tables where table_schema = "store"'
+}
+
+# A source that has lost its volume has no record either
+check_lost_record() {
+  import
+  old 'drop database stead_import'
+  prints 'has no record of this import' new --finish-import
+  equals 900 inside 'select count(*) from store.parents'
+  new --cancel-import
+  equals "$(< before)" source_state
 }
 
 check_occupied_target() {
