@@ -3,13 +3,14 @@
 declare -A secret
 declare account source_version
 
-# The accounts of the server, its image and the import. The target has its own.
-internal_users="'root', 'mysql', 'mysql.sys', 'mysql.session', 'mysql.infoschema', 'mariadb.sys', 'healthcheck',
-  'debian-sys-maint', 'stead_import'"
+# The target has its own accounts for the server, its image and the administrator
+is_maintenance="(user IN ('mysql', 'healthcheck', 'debian-sys-maint') AND host IN ('localhost', '127.0.0.1', '::1'))"
+is_copied="user NOT IN ('root', 'mysql.sys', 'mysql.session', 'mysql.infoschema', 'mariadb.sys', 'stead_import')
+  AND NOT $is_maintenance"
 
 # Usage: list_accounts CONDITION. Prints the source's accounts. MySQL's roles are accounts too, and come first.
 list_accounts() {
-  local query="SELECT $account FROM mysql.user WHERE user NOT IN ($internal_users) AND $1"
+  local query="SELECT $account FROM mysql.user WHERE $is_copied AND $1"
   if is_mariadb; then
     query+=" AND is_role = 'N'"
   elif ((source_version >= 800)); then

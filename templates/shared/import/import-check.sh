@@ -1,7 +1,7 @@
 #!/bin/bash
 # Finds the reasons to refuse a source, and changes nothing. import.sh sources this file.
 declare -A input
-declare user_schemas account has_host_name internal_users source_version source_release source_user client
+declare user_schemas account has_host_name is_copied source_version source_release source_user client
 origin=${input[SOURCE]} has_problems=false
 
 problem() { has_problems=true && report_error "$*"; }
@@ -79,7 +79,7 @@ check_tables() {
 
 # Usage: check_accounts PLUGINS. The argument is a pattern for the authentication plugins of the target.
 check_accounts() {
-  local accounts="FROM mysql.user WHERE user NOT IN ($internal_users)"
+  local accounts="FROM mysql.user WHERE $is_copied"
   reject_rows "SELECT CONCAT($account, ' uses ', plugin) $accounts
       AND plugin != '' AND plugin NOT RLIKE $(string "^($1)\$")" \
     "the target lacks authentication plugins of $origin" \
@@ -91,7 +91,8 @@ check_accounts() {
       UNION SELECT definer FROM information_schema.routines WHERE routine_schema $user_schemas
       UNION SELECT definer FROM information_schema.triggers WHERE trigger_schema $user_schemas
       UNION SELECT definer FROM information_schema.events) objects
-    WHERE SUBSTRING_INDEX(definer, '@', 1) IN ($internal_users) AND definer NOT IN ('root@%', 'root@localhost')" \
+    WHERE SUBSTRING_INDEX(definer, '@', 1) IN ('root', 'debian-sys-maint', 'stead_import')
+      AND definer NOT IN ('root@%', 'root@localhost')" \
     "$origin has views, routines, triggers or events whose definer is not copied" 'give them another definer'
   is_mariadb && return
   reject_rows "SELECT $account $accounts AND user = 'replication'" \

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Chooses the settings and the credentials with which the target behaves like the source. import.sh sources this file.
 declare -A input
-declare origin internal_users source_password
+declare origin is_copied source_password
 
 # Usage: setting KEY. Prints the user's value, in whichever spelling.
 setting() { echo "${input[SETTING_$1]-${input[SETTING_${1//_/-}]-}}"; }
@@ -32,7 +32,7 @@ adopt_settings() {
       "ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,$division,NO_ENGINE_SUBSTITUTION"
     adopt max_allowed_packet 'GREATEST(@@GLOBAL.max_allowed_packet, 64 << 20)' $((64 << 20))
     adopt mysql_native_password "IF(COUNT(*), 'ON', 'OFF') FROM mysql.user
-      WHERE plugin = 'mysql_native_password' AND user NOT IN ($internal_users)" OFF
+      WHERE plugin = 'mysql_native_password' AND $is_copied" OFF
   fi
   adopt transaction_isolation @@GLOBAL.$isolation REPEATABLE-READ
 
@@ -71,8 +71,8 @@ adopt_credentials() {
   [[ ${input[SOURCE_USER]:-root} != root || -z $source_password ]] || put_secret admin-password "$source_password"
 
   accounts=$(count_accounts "$user")/$(count_accounts "$user" "host = '%' AND ssl_type = ''")
-  if [[ $accounts == 1/1 && $user != root && $user/$database =~ ^[[:alnum:]_-]{1,32}/[[:alnum:]_-]{1,64}$ ]] &&
-    [ "$password" ] && accepts "$user" "$password" --database="$database"; then
+  if [[ $accounts == 1/1 && $user/$database =~ ^[[:alnum:]_-]{1,32}/[[:alnum:]_-]{1,64}$ ]] &&
+    [[ $user != root && $user != mysql && $password ]] && accepts "$user" "$password" --database="$database"; then
     put_secret username "$user"
     put_secret password "$password"
     put_secret database "$database"

@@ -3,7 +3,7 @@
 # accounts are locked instead. Before each change, the table stead_import.reopen gets the statement that reverts it.
 # import.sh sources this file.
 declare -A input
-declare account has_host_name origin source_user source_password source_version
+declare account has_host_name is_maintenance origin source_user source_password source_version
 id=$(string "${input[ID]}")
 
 # Holds a lock until this run ends, which removes its directory. If its node is lost, the idle session times out.
@@ -75,8 +75,8 @@ list_open_accounts() {
   # Without name resolution, MariaDB does not load the accounts with a host name
   ! is_mariadb || unlocked="mysql.global_priv WHERE priv NOT RLIKE '\"(account_locked|is_role)\": *true'
     AND NOT (@@skip_name_resolve AND $has_host_name)"
-  source_sql "SELECT $account FROM $unlocked AND user NOT IN ('stead_import', 'healthcheck')
-    AND NOT (user IN ('root', 'mysql', 'debian-sys-maint') AND host = 'localhost')
+  source_sql "SELECT $account FROM $unlocked AND user != 'stead_import'
+    AND NOT $is_maintenance AND NOT (user = 'root' AND host = 'localhost')
     AND BINARY CONCAT('DROP USER IF EXISTS ', $account) NOT IN (SELECT statement FROM stead_import.reopen)"
 }
 

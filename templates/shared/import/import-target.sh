@@ -1,7 +1,7 @@
 #!/bin/bash
 # Closes and opens the target. import.sh sources this file.
 declare -A input secret
-declare user_schemas account has_host_name internal_users origin
+declare user_schemas account has_host_name is_copied origin
 
 # The servers unlock the Secret's accounts at each start. So these instead require a certificate that does not exist.
 closed_subject='/CN=closed until the import is finished'
@@ -16,7 +16,7 @@ check_vacant() {
   [ -z "$objects" ] || refuse "${input[NAME]} is not empty ($(summarize "$objects")): import into a new database"
 
   ours=$(target_sql "SELECT DISTINCT user FROM mysql.user
-    WHERE user NOT IN ($internal_users, 'app', 'PUBLIC', $(literal username))" | LC_ALL=C sort)
+    WHERE $is_copied AND user NOT IN ('app', 'PUBLIC', $(literal username))" | LC_ALL=C sort)
   theirs=$(source_sql 'SELECT DISTINCT user FROM mysql.user' | LC_ALL=C sort)
   clashes=$(LC_ALL=C comm -12 <(echo "$ours") <(echo "$theirs"))
   [ -z "$clashes" ] || refuse "${input[NAME]} and $origin have accounts with the same name ($(summarize "$clashes")):" \

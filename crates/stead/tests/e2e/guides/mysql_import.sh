@@ -236,6 +236,7 @@ check_rows() {
 
 check_accounts() {
   equals clerk@% login shop clerk till 'select current_user()'
+  equals mysql@% login shop mysql 'not internal' 'select current_user()'
   equals app@% login shop app 'unknown to stead' 'select current_user()'
   equals $'900\t7' login shop analyst rotated 'select count(*), @@max_user_connections from store.parents'
   prints 'DELETE command denied' login shop analyst rotated 'delete from store.children'

@@ -38,6 +38,7 @@ GRANT reader TO analyst;
 GRANT INSERT (what) ON audit TO analyst;
 GRANT SELECT ON children TO analyst;
 CREATE USER former IDENTIFIED BY 'former' ACCOUNT LOCK;
+CREATE USER mysql IDENTIFIED BY 'not internal';
 CREATE TABLE dropped (n INT);
 GRANT SELECT ON dropped TO analyst;
 DROP TABLE dropped;
