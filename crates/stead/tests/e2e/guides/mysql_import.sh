@@ -25,7 +25,7 @@ inside() {
 }
 
 # Usage: login HOST USER PASSWORD STATEMENTS [ARGUMENTS]
-login() { stead exec writer -- env MYSQL_PWD="$3" "$app" --host="$1" --user="$2" --unbuffered -NBe "${@:4}"; }
+login() { stead exec client -- env MYSQL_PWD="$3" "$app" --host="$1" --user="$2" --unbuffered -NBe "${@:4}"; }
 
 # Usage: create_source IMAGE, with SQL in stdin. The probe logs in as root, so a locked account would fail it.
 create_source() {
@@ -63,6 +63,8 @@ spec:
   volumeClaimTemplates:
   - metadata: {name: data}
     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}"
+  stead run client --image="$1" --command -- sh -c 'trap exit TERM; sleep infinity & wait' < /dev/null
+  stead wait --for=condition=Ready pod/client --timeout=5m < /dev/null
   wait_for_source < /dev/null
   old
   equals 42 old 'select answer from store.answers'
@@ -217,6 +219,8 @@ check_source_is_retired() {
   prints 'is locked' login old clerk till 'do 1'
   new --cancel-import && return 1
   prints 'has already been imported into default/shop' stead new "$app" other --import-from sts/old --apply
+  # The writer continues in the new database, with the same password
+  stead patch svc old -p '{"spec": {"selector": {"app": null, "statefulset.kubernetes.io/pod-name": "'"$(primary)"'"}}}'
 }
 
 check_rows() {
