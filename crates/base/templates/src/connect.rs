@@ -24,10 +24,14 @@ pub struct ConnectInfo {
     pub service: String,
     /// The Service for reads.
     pub read_service: Option<String>,
+    /// The Service for reads from outside the cluster, which may be missing or closed.
+    pub external_read_service: Option<String>,
     /// The client, which takes a role, a host and the user's arguments.
     pub command: Vec<String>,
     /// The program that moves data between members. It takes a phase and the number of members.
     pub scale_command: Option<Vec<String>>,
+    /// The program that checks and awaits the changes of further users. It takes a step and its arguments.
+    pub account_command: Option<Vec<String>>,
     /// The connection string, with `$(VARIABLE)` references.
     pub url: String,
     /// Replaces `url` outside the cluster.

@@ -8,6 +8,7 @@ use regex::Regex;
 use serde::Deserialize;
 
 use crate::Error;
+use crate::accounts::ReservedNames;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -29,6 +30,11 @@ pub(crate) struct Definition {
     /// Patterns of the engine settings that the template controls, each with advice.
     #[serde(default)]
     reserved: BTreeMap<String, String>,
+    /// Present if the server can have further databases and users.
+    pub(crate) accounts: Option<ReservedNames>,
+    /// Whether the template supports `--expose-reads`.
+    #[serde(default, rename = "expose-reads")]
+    pub(crate) can_expose_reads: bool,
     /// The advice for each key that the user's own Secret may lack.
     #[serde(default, rename = "secret-keys")]
     pub(crate) secret_keys: BTreeMap<String, String>,
@@ -67,6 +73,13 @@ impl Definition {
         }
         Ok(())
     }
+}
+
+/// Returns whether a template's pattern matches the whole text.
+pub(crate) fn full_match(pattern: &str, text: &str) -> Result<bool, Error> {
+    let regex = Regex::new(&format!("^(?:{pattern})$"))
+        .map_err(|error| Error::unusable(&format!("the pattern {pattern}"), error))?;
+    Ok(regex.is_match(text))
 }
 
 impl fmt::Display for Definition {
@@ -144,9 +157,7 @@ impl Parameter {
     /// Checks a value. `current` is that of the existing database.
     pub(crate) fn check(&self, key: &str, value: &str, current: Option<&String>) -> Result<(), Error> {
         let flag = format!("--set {key}");
-        let pattern = Regex::new(&format!("^(?:{})$", self.pattern))
-            .map_err(|error| Error::unusable(&format!("the pattern of {key}"), error))?;
-        if value != self.default && !pattern.is_match(value) {
+        if !full_match(&self.pattern, value)? && value != self.default {
             return Err(Error::invalid(&flag, value, format!("expected {}", self.description)));
         }
         match current.filter(|current| self.immutable && *current != value) {

@@ -3,8 +3,10 @@
 //! The crate knows no application: each is a folder of data files, described in `templates/README.md`. It does no I/O,
 //! so the caller supplies the existing Secret and new passwords.
 //!
-//! **Rendering for an existing database keeps every value of its Secret**, and every option that is not overridden.
+//! **Rendering for an existing database keeps every value of its Secret**, except for a removed user's password, and
+//! every option that is not overridden.
 
+mod accounts;
 mod catalog;
 mod connect;
 mod definition;
@@ -16,6 +18,7 @@ mod render;
 
 use std::fmt::Display;
 
+pub use accounts::{Account, AccountChange, NewAccount, SOURCE_ANNOTATION};
 pub use catalog::{Catalog, Outdated};
 pub use connect::{CONNECT_ANNOTATION, ConnectInfo, expand_url};
 pub use existing::{Existing, belongs_to, secret_name, secret_values};

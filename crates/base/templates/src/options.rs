@@ -8,8 +8,8 @@ use apimachinery::quantity::Quantity;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::Error;
 use crate::definition::Definition;
+use crate::{AccountChange, Error};
 
 const DEFAULT_CPU: &str = "100m";
 
@@ -36,6 +36,9 @@ pub struct Options {
     /// The address ranges of the clients that a LoadBalancer accepts; empty for all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_ranges: Option<Vec<String>>,
+    /// Whether clients outside the cluster can also reach the servers for reads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expose_reads: Option<bool>,
     /// The issuer of the certificate: `stead` or `cert-manager`.
     pub tls: Option<String>,
     /// Further names and addresses for the certificate.
@@ -47,6 +50,9 @@ pub struct Options {
     /// The engine's settings. `None` removes one from an existing database.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, Option<String>>,
+    /// A change of the users. Its result is stored in the Secret's keys instead.
+    #[serde(skip)]
+    pub account_change: Option<AccountChange>,
 }
 
 impl Options {
@@ -90,10 +96,12 @@ impl Options {
             image: self.image.or(fallback.image),
             service_type: self.service_type.or(fallback.service_type),
             source_ranges: self.source_ranges.or(fallback.source_ranges),
+            expose_reads: self.expose_reads.or(fallback.expose_reads),
             tls: self.tls.or(fallback.tls),
             hosts: self.hosts.or(fallback.hosts),
             parameters: fallback.parameters.into_iter().chain(self.parameters).collect(),
             settings,
+            account_change: None,
         }
     }
 
@@ -126,6 +134,9 @@ impl Options {
             .try_for_each(|limits| limits.check(options.replicas.unwrap_or_default()))?;
         let size_mib = definition.size.as_ref().map(|limits| limits.parse_mib("--size", text(&options.size)));
         options.check_formats()?;
+        if self.expose_reads == Some(true) && text(&options.service_type) == "ClusterIP" {
+            return Err(Error::Rejected("--expose-reads needs an exposed database: add --expose".to_owned()));
+        }
         let variables = json!({
             "replicas": options.replicas,
             "size": options.size,
@@ -137,6 +148,7 @@ impl Options {
             "image": text(&options.image),
             "service_type": options.service_type,
             "source_ranges": options.source_ranges.as_deref().unwrap_or_default(),
+            "expose_reads": options.expose_reads,
             "tls": options.tls,
             "hosts": options.hosts.as_deref().unwrap_or_default(),
             "params": options.parameter_variables(),
@@ -154,12 +166,15 @@ impl Options {
     /// Rejects the options that the template would ignore.
     fn check_applicable(&self, definition: &Definition) -> Result<(), Error> {
         let is_addon = definition.addon.is_some();
+        let account_flag = self.account_change.as_ref().map(AccountChange::flag);
         let flags = [
             ("--replicas", self.replicas.is_some() && definition.replicas.is_none()),
             ("--size", self.size.is_some() && definition.size.is_none()),
             ("--storage-class", self.storage_class.is_some() && definition.size.is_none()),
             ("--expose-to", self.source_ranges.is_some() && is_addon),
             ("--expose", self.service_type.is_some() && is_addon),
+            ("--expose-reads", self.expose_reads.is_some() && !definition.can_expose_reads),
+            (account_flag.unwrap_or_default(), account_flag.is_some() && definition.accounts.is_none()),
             ("--tls", self.tls.is_some() && is_addon),
             ("--host", self.hosts.is_some() && is_addon),
         ];

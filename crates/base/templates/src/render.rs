@@ -1,5 +1,6 @@
 //! Renders a template to a manifest.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use minijinja::{AutoEscape, Environment, ErrorKind, UndefinedBehavior};
 use serde_json::{Value, json};
 
 use crate::existing::Record;
-use crate::{Catalog, Error, Existing, Options, edits};
+use crate::{Account, AccountChange, Catalog, Error, Existing, Options, SOURCE_ANNOTATION, edits};
 
 /// Leaves room for a suffix within the 52 characters of a StatefulSet's or CronJob's name.
 const MAX_NAME_LENGTH: usize = 40;
@@ -38,8 +39,12 @@ pub struct Request<'a> {
 pub struct Manifest {
     /// The YAML, with comments.
     pub text: String,
-    /// Its objects.
+    /// Its objects, apart from `secrets_elsewhere`.
     pub objects: Vec<Value>,
+    /// The empty Secrets with which other namespaces request the logins of users.
+    pub secrets_elsewhere: Vec<Value>,
+    /// The further users, including the removed ones.
+    pub accounts: Vec<Account>,
 }
 
 impl Catalog {
@@ -96,6 +101,20 @@ impl Catalog {
         for key in definition.passwords {
             secret.entry(key).or_insert_with(&mut new_password);
         }
+        if let Some((change, reserved)) = request.options.account_change.as_ref().zip(definition.accounts) {
+            if existing.is_none() && !matches!(change, AccountChange::Add(_)) {
+                let (flag, name) = (change.flag(), request.name);
+                return Err(Error::Rejected(format!(
+                    "{flag} needs an existing server, but {name} would be new: check the name and --namespace"
+                )));
+            }
+            change.apply(request, &reserved, &mut secret, new_password)?;
+        }
+        let accounts = Account::all(request.name, &secret);
+        let current = Vec::from_iter(accounts.iter().filter(|account| !account.is_removed));
+        variables["accounts"] = json!(current);
+        variables["client_namespaces"] =
+            json!(BTreeSet::from_iter(current.iter().flat_map(|one| &one.namespaces)));
         if let Some(existing) = existing {
             variables["previous"]["outdated"] = json!(existing.is_outdated(self));
         }
@@ -116,7 +135,7 @@ impl Catalog {
         // A Secret keeps its edits, and a checksum would help to guess its passwords.
         let checked = objects.iter().filter(|object| object["kind"] != "Secret");
         variables["checksums"] = checked.map(|object| (id(object), edits::checksum(object))).collect();
-        self.render_file(&path, &variables)
+        Ok(Manifest { accounts, ..self.render_file(&path, &variables)? })
     }
 
     fn render_file(&self, path: &str, variables: &Value) -> Result<Manifest, Error> {
@@ -125,7 +144,10 @@ impl Catalog {
         let text = format!("{}\n", text.map_err(|error| render_error(path, &error))?.trim());
         let objects =
             yaml::parse(&text).map_err(|error| Error::unusable(&format!("the output of {path}"), error))?;
-        Ok(Manifest { text, objects: objects.into_iter().filter(|object| !object.is_null()).collect() })
+        let objects = objects.into_iter().filter(|object| !object.is_null());
+        let (secrets_elsewhere, objects) =
+            objects.partition(|one| one.annotation(SOURCE_ANNOTATION).is_some());
+        Ok(Manifest { text, objects, secrets_elsewhere, accounts: Vec::new() })
     }
 
     fn environment(&self, variables: &Value) -> Result<Environment<'static>, minijinja::Error> {
