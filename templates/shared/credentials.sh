@@ -1,14 +1,19 @@
 #!/bin/bash
 # Reads the mounted Secret of MySQL or MariaDB. Other scripts source this file.
 declare -A secret
+declare -a users  # The further users that have not been removed
 
 is_mariadb() { hash mariadb 2> /dev/null; }
 
 read_secret() {
-  local key
-  for key in username database password previous-password admin-password replication-password revoked-username; do
-    secret[$key]=''
-    [ ! -e "/credentials/$key" ] || IFS='' read -rd '' "secret[$key]" < "/credentials/$key" || true
+  local file key value
+  secret=() users=()
+  for file in /credentials/{username,database,password,{previous,admin,replication}-password,revoked-username} \
+    /credentials/..data/user.*.{access,password}; do  # The links to new keys appear later
+    key=${file##*/} value=''
+    [ ! -e "$file" ] || IFS='' read -rd '' value < "$file" || true
+    secret[$key]=$value
+    [[ ! $value || ! $key =~ ^user\.([-_a-z0-9]+)\.password$ ]] || users+=("${BASH_REMATCH[1]}")
   done
 }
 
