@@ -3,10 +3,13 @@
 //! A manifest cannot contain it: the CA is issued later, and the password changes in another Secret. The StatefulSet
 //! requests it, because a user who can change that can already mount every Secret of the namespace.
 //!
+//! Each further user has such a Secret. **Another namespace gets it only if both sides agree**: the credentials name the
+//! namespace, and a Secret there names the database. The controller fills that Secret, and never creates it.
+//!
 //! A copy of the credentials belongs to the PVCs, so that deleting the manifest does not lock the data. Once a
 //! password has changed, another copy outlives the namespace, so that a restore does not bring back the former one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::annotations::{CONNECT, FORMER_PASSWORDS, TEMPLATE};
 use apimachinery::names::{self, changed_logins_name, kept_name};
@@ -14,6 +17,8 @@ use apimachinery::yaml;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use plan_core::identity::object_ref;
 use plan_core::namespaces::is_self_or_namespace_terminating;
@@ -27,6 +32,8 @@ use serde_json::{Value, json};
 
 /// The label of the Secret, with the StatefulSet's name. No other Secret is overwritten.
 pub const DATABASE_LABEL: &str = "stead.dev/database";
+/// The annotation of a Secret in another namespace, with the StatefulSet as `NAMESPACE/NAME`.
+const SOURCE_ANNOTATION: &str = "stead.dev/database";
 /// All characters except RFC 3986's unreserved ones.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -42,6 +49,27 @@ struct Request {
     url: String,
 }
 
+/// A user, and the Secret with which it connects.
+#[derive(Clone)]
+struct Login {
+    secret: String,
+    user: Vec<u8>,
+    password: Vec<u8>,
+    database: Option<Vec<u8>>,
+    /// The other namespaces that may have the Secret, separated by spaces.
+    namespaces: String,
+}
+
+/// Returns the value of a key, unless it is empty.
+fn value(secret: &Secret, key: &str) -> Option<Vec<u8>> {
+    Some(secret.data.as_ref()?.get(key)?.0.clone()).filter(|value| !value.is_empty())
+}
+
+/// Returns the StatefulSet from which an object requests a login.
+fn source(meta: &ObjectMeta) -> Option<Key> {
+    annotation(meta, SOURCE_ANNOTATION)?.split_once('/').map(|(ns, set)| Key::new(ns, set))
+}
+
 impl Request {
     fn of(set: &StatefulSet) -> Option<Self> {
         let document = yaml::parse(annotation(&set.metadata, CONNECT)?).ok()?.into_iter().next()?;
@@ -49,22 +77,47 @@ impl Request {
         names::dns1123_subdomain(&request.app_secret).is_ok().then_some(request)
     }
 
-    fn refers_to(&self, object: &str) -> bool {
-        [&self.app_secret, &self.secret, &kept_name(&self.secret), &self.service]
-            .into_iter()
-            .chain(&self.tls_secret)
-            .any(|own| own == object)
+    fn refers_to(&self, set: &str, object: &str) -> bool {
+        let may_be_of_user = object.strip_prefix(set).is_some_and(|rest| rest.starts_with('-'));
+        may_be_of_user
+            || [&self.app_secret, &self.secret, &kept_name(&self.secret), &self.service]
+                .into_iter()
+                .chain(&self.tls_secret)
+                .any(|own| own == object)
     }
 
-    /// Returns the Secret's keys, once the login and the Service exist.
-    fn data(&self, world: &World, ns: &str) -> Option<BTreeMap<String, ByteString>> {
-        let value = |secret: &str, key: &str| {
-            Some(world.secrets.get(ns, secret)?.data.as_ref()?.get(key)?.0.clone())
-                .filter(|value| !value.is_empty())
-        };
-        let user = value(&self.secret, "username")?;
-        let password = value(&self.secret, "password")?;
-        let database = value(&self.secret, "database");
+    /// Returns the application's login, and those of the further users that have not been removed.
+    fn logins(&self, set: &str, credentials: &Secret) -> Vec<Login> {
+        let text = |key: &str| String::from_utf8(value(credentials, key)?).ok();
+        let first = value(credentials, "username").zip(value(credentials, "password"));
+        let first = first.map(|(user, password)| Login {
+            secret: self.app_secret.clone(),
+            user,
+            password,
+            database: value(credentials, "database"),
+            namespaces: String::new(),
+        });
+        let further = credentials.data.iter().flat_map(BTreeMap::keys).filter_map(|key| {
+            let user = key.strip_prefix("user.")?.strip_suffix(".access")?;
+            let secret = format!("{set}-{}", user.replace('_', "-"));
+            names::dns1123_subdomain(&secret).ok()?;
+            Some(Login {
+                secret,
+                user: user.into(),
+                password: value(credentials, &format!("user.{user}.password"))?,
+                database: Some(text(key)?.split_once(' ')?.1.into()),
+                namespaces: text(&format!("user.{user}.namespaces")).unwrap_or_default(),
+            })
+        });
+        // Two logins with one Secret would overwrite each other for ever.
+        let mut taken = BTreeSet::from([kept_name(&self.secret)]);
+        first.into_iter().chain(further).filter(|login| taken.insert(login.secret.clone())).collect()
+    }
+
+    /// Returns the keys of a login's Secret, once the Service and the CA exist.
+    fn data(&self, world: &World, ns: &str, login: &Login) -> Option<BTreeMap<String, ByteString>> {
+        let Login { user, password, database, .. } = login.clone();
+        let ca = |secret: &String| value(world.secrets.get(ns, secret)?, "ca.crt");
         let host = |service: &str| format!("{service}.{ns}.svc");
         let port = world.services.get(ns, &self.service)?.spec.as_ref()?.ports.as_ref()?.first()?.port;
         let encode = |bytes: &[u8]| percent_encode(bytes, ENCODED).to_string();
@@ -81,10 +134,7 @@ impl Request {
             ("database", database),
             ("url", Some(url.into_bytes())),
             // A pod must not start without it.
-            (
-                "ca.crt",
-                self.tls_secret.as_ref().map_or(Some(None), |secret| value(secret, "ca.crt").map(Some))?,
-            ),
+            ("ca.crt", self.tls_secret.as_ref().map_or(Some(None), |secret| ca(secret).map(Some))?),
         ];
         Some(
             entries
@@ -113,9 +163,10 @@ impl Planner for ApplicationSecrets {
             Object::StatefulSet(_) => Vec::from_iter(annotation(meta, CONNECT).map(|_| Key::from_meta(meta))),
             Object::Secret(_) | Object::Service(_) => {
                 let sets = world.stateful_sets.in_namespace(namespace(meta));
-                let users =
-                    sets.filter(|set| Request::of(set).is_some_and(|request| request.refers_to(name(meta))));
-                users.map(|set| Key::from_meta(&set.metadata)).collect()
+                let users = sets.filter(|set| {
+                    Request::of(set).is_some_and(|request| request.refers_to(name(&set.metadata), name(meta)))
+                });
+                users.map(|set| Key::from_meta(&set.metadata)).chain(source(meta)).collect()
             }
             Object::PersistentVolumeClaim(_) => {
                 plan_core::workload::stateful_sets_for_claim(world, namespace(meta), name(meta))
@@ -132,15 +183,22 @@ impl Planner for ApplicationSecrets {
             return plan;
         };
         let Some(request) = Request::of(set) else { return plan };
-        if let Some(data) = request.data(world, ns) {
-            let metadata = json!({"name": request.app_secret, "ownerReferences": [controller_ref(&**set)]});
+        let Some(secret) = world.secrets.get(ns, &request.secret) else { return plan };
+        for login in request.logins(&key.name, secret) {
+            let Some(data) = request.data(world, ns, &login) else { continue };
+            let metadata = json!({"name": login.secret, "ownerReferences": [controller_ref(&**set)]});
             do_plan_secret(world, set, ns, metadata, &data, &mut plan);
+            let others = login.namespaces.split_whitespace().filter(|other| *other != ns);
+            for recipient in others.filter_map(|other| world.secrets.get(other, &login.secret)) {
+                if source(&recipient.metadata).as_ref() == Some(key) {
+                    plan.actions.extend(update(recipient, json!({"data": data}), &data));
+                }
+            }
         }
         let claims = Workload::StatefulSet(set).claims(world).map(|claim| &claim.metadata);
         let owners = Vec::from_iter(claims.map(|meta| {
             json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "name": meta.name, "uid": meta.uid})
         }));
-        let Some(secret) = world.secrets.get(ns, &request.secret) else { return plan };
         let Some((options, data)) = annotation(&secret.metadata, TEMPLATE).zip(secret.data.as_ref()) else {
             return plan;
         };
@@ -176,15 +234,18 @@ fn do_plan_secret(
         let message = format!("secret/{} is not for this database: rename it", name(&secret.metadata));
         return plan.record(&object_ref(set), EventType::Warning, "SecretConflict", message);
     }
+    plan.actions.extend(update(secret, desired, data));
+}
+
+/// Returns the patch that gives a Secret the fields of `desired`, and no keys beside those of `data`.
+fn update(secret: &Secret, mut desired: Value, data: &BTreeMap<String, ByteString>) -> Option<Action> {
     for surplus in secret.data.iter().flat_map(BTreeMap::keys).filter(|key| !data.contains_key(*key)) {
         desired["data"][surplus] = Value::Null;
     }
-    let current = plan_core::world::to_value(&**secret);
+    let current = plan_core::world::to_value(secret);
     let mut patched = current.clone();
     apimachinery::patch::merge::apply(&mut patched, &desired);
-    if patched != current {
-        plan.actions.push(guarded_patch(&**secret, desired));
-    }
+    (patched != current).then(|| guarded_patch(secret, desired))
 }
 
 #[cfg(test)]
@@ -264,6 +325,47 @@ mod tests {
         assert_eq!(copy["metadata"]["name"], "changed-logins.shop.login");
         assert_eq!(copy["metadata"]["annotations"][FORMER_PASSWORDS], "fingerprint");
         assert_eq!(copy["data"], login["data"]);
+    }
+
+    /// Returns a database whose user `my_blog` may be used in the namespace `web`, and whose own Secrets exist.
+    fn database_with_user() -> World {
+        let mut world = database();
+        let keys = [
+            ("user.my_blog.access", "write blog"),
+            ("user.my_blog.password", "p"),
+            ("user.my_blog.namespaces", "web"),
+            ("user.removed.access", "read blog"),
+            ("user.removed.password", ""),
+        ];
+        put(&mut world, "Secret", "login", secret(&keys));
+        let [Action::Create(created)] = &plan(&world)[..] else { panic!("not one Secret") };
+        assert_eq!(created["metadata"]["namespace"], "shop");
+        assert_eq!(created["data"]["url"], json!(ByteString("x://my_blog:p@db.shop.svc:5432/blog".into())));
+        put(&mut world, "Secret", created["metadata"]["name"].as_str().unwrap(), created.clone());
+        world
+    }
+
+    #[test]
+    fn another_namespace_gets_a_login_only_if_both_sides_agree() {
+        for (namespace, source, is_filled) in [
+            ("web", "shop/db", true),
+            ("web", "", false),
+            ("web", "other/db", false),
+            ("unlisted", "shop/db", false),
+        ] {
+            let mut world = database_with_user();
+            assert!(plan(&world).is_empty(), "the controller creates nothing in another namespace");
+            let metadata = json!({"namespace": namespace, "name": "db-my-blog", "uid": "u", "resourceVersion": "99",
+                "annotations": {SOURCE_ANNOTATION: source}});
+            world.apply(("v1", "Secret"), json!({"metadata": metadata})).unwrap();
+            let actions = plan(&world);
+            assert_eq!(actions.len(), usize::from(is_filled), "{namespace} {source}");
+            if let [Action::Patch { patch, .. }] = &actions[..] {
+                assert_eq!(patch["data"]["password"], json!(ByteString("p".into())));
+                let recipient = world.find("Secret", namespace, "db-my-blog").unwrap();
+                assert_eq!(ApplicationSecrets.keys(&world, &recipient), [Key::new("shop", "db")]);
+            }
+        }
     }
 
     #[test]
