@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
-use templates::{CONNECT_ANNOTATION, ConnectInfo};
+use templates::{Account, CONNECT_ANNOTATION, ConnectInfo};
 
 use crate::error::Error;
 use crate::pods;
@@ -21,6 +21,9 @@ pub struct Connect {
     /// Log in as the administrator instead of the application's user
     #[arg(long, conflicts_with = "print")]
     admin: bool,
+    /// Log in as a user that `stead new` has added with --user or --database
+    #[arg(long, value_name = "NAME", conflicts_with = "admin")]
+    user: Option<String>,
     /// Use the Service for reads
     #[arg(long)]
     read: bool,
@@ -49,10 +52,13 @@ impl Connect {
             ))
         })?)?;
         let service = info.read_service.as_ref().filter(|_| self.read).unwrap_or(&info.service);
+        let account = self.find_account(session, name, &info).await?;
         if self.url {
+            let external = self.exposed_read_service(session, &info).await?;
+            let url =
+                self.connection_string(session, &set, &info, external.unwrap_or(service), account).await?;
             session.restrict_stdout()?;
-            return session
-                .print_escaped(self.connection_string(session, &set, &info, service).await? + "\n");
+            return session.print_escaped(url + "\n");
         }
         if self.ca {
             let secret = info.tls_secret.as_ref().unwrap_or(&info.secret);
@@ -65,13 +71,52 @@ impl Connect {
         }
         let pod = running_pod(session, &set).await?;
         let (container, _) = pods::container(&pod, None)?;
-        let role = if self.admin { "admin" } else { "app" };
-        let command =
-            [&info.command[..], &[role.to_owned(), dns_name(session, service)], &self.args].concat();
+        let role = match account {
+            Some(account) => format!("user:{}", account.user),
+            None if self.admin => "admin".to_owned(),
+            None => "app".to_owned(),
+        };
+        let command = [&info.command[..], &[role, dns_name(session, service)], &self.args].concat();
         // A terminal would add carriage returns and error messages to redirected output.
         let streams = Streams { stdin: true, tty: io::stdin().is_terminal() && io::stdout().is_terminal() };
         let url = remote::command_url(session, &pod, &container, &command, streams).await?;
         remote::run(session, &url, streams).await
+    }
+
+    /// Returns the Service of `--expose-reads`, if it is open and the flags request it.
+    async fn exposed_read_service<'a>(
+        &self,
+        session: &Session,
+        info: &'a ConnectInfo,
+    ) -> Result<Option<&'a String>, Error> {
+        let Some(name) = info.external_read_service.as_ref().filter(|_| self.read && !self.internal) else {
+            return Ok(None);
+        };
+        let service = session.api.find(&session.url("services", name).await?).await?;
+        Ok(service.is_some_and(|service| service["spec"]["type"] != "ClusterIP").then_some(name))
+    }
+
+    /// Returns the user that `--user` names, unless that is the application's own.
+    async fn find_account(
+        &self,
+        session: &Session,
+        name: &str,
+        info: &ConnectInfo,
+    ) -> Result<Option<Account>, Error> {
+        let Some(user) = &self.user else { return Ok(None) };
+        let keys = read_secret(session, &info.secret).await?;
+        if keys.get("username") == Some(user) {
+            return Ok(None);
+        }
+        let mut accounts = Account::all(name, &keys);
+        // The client of a template without further users would mistake the role for another one.
+        accounts.retain(|account| !account.is_removed && info.account_command.is_some());
+        let users = keys.get("username").into_iter().chain(accounts.iter().map(|account| &account.user));
+        let users = Vec::from_iter(users.map(String::as_str)).join(", ");
+        match accounts.into_iter().find(|account| account.user == *user) {
+            None => Err(Error::plain(format!("invalid --user {user:?}: use one of {users}"))),
+            found => Ok(found),
+        }
     }
 
     async fn connection_string(
@@ -80,6 +125,7 @@ impl Connect {
         set: &Value,
         info: &ConnectInfo,
         service: &str,
+        account: Option<Account>,
     ) -> Result<String, Error> {
         let service = session.api.get(&session.url("services", service).await?).await?;
         let port = &service["spec"]["ports"][0];
@@ -102,6 +148,11 @@ impl Connect {
             ),
         };
         let mut variables = read_secret(session, &info.secret).await?;
+        if let Some(account) = account {
+            let password = variables.remove(&account.password_key()).unwrap_or_default();
+            let login = [("username", account.user), ("password", password), ("database", account.database)];
+            variables.extend(login.map(|(name, value)| (name.to_owned(), value)));
+        }
         let address = [("host", host), ("port", port.to_string()), ("namespace", session.namespace.clone())];
         variables.extend(address.map(|(name, value)| (name.to_owned(), value)));
         Ok(templates::expand_url(pattern.unwrap_or(&info.url), &variables)?)
@@ -135,7 +186,7 @@ async fn read_secret(session: &Session, name: &str) -> Result<BTreeMap<String, S
 }
 
 /// Returns a running pod of the set, preferably a ready one.
-async fn running_pod(session: &Session, set: &Value) -> Result<Value, Error> {
+pub(super) async fn running_pod(session: &Session, set: &Value) -> Result<Value, Error> {
     let reference = format!("sts/{}", set.name());
     let mut pods = pods::resolve_pods(session, &reference).await?.into_iter();
     pods.find(|pod| pod["status"]["phase"] == "Running").ok_or_else(|| {

@@ -111,7 +111,11 @@ fn diff(id: &str, live: Option<&Value>, updated: &Value) -> String {
         if object["kind"] == "Secret"
             && let Some(data) = content["data"].as_object_mut()
         {
-            data.values_mut().for_each(|value| *value = "***".into());
+            for (key, value) in data {
+                let earlier = live.and_then(|live| live["data"].get(key));
+                let is_changed = earlier.is_some_and(|earlier| *earlier != *value);
+                *value = if is_changed { "*** (changed)" } else { "***" }.into();
+            }
         }
         yaml::to_string(&content)
     };

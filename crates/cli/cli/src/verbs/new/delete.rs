@@ -3,7 +3,7 @@
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 use stead_api::change::ChangePlan;
-use templates::Request;
+use templates::{Account, Request};
 
 use crate::error::Error;
 use crate::resource::Resource;
@@ -79,6 +79,9 @@ pub(super) async fn run(
     let kept = Vec::from_iter(found.extract_if(.., |one| keeps_data && belongs_to_data(one)));
     let secrets = Vec::from_iter(found.extract_if(.., |one| one.resource.kind == "Secret"));
     delete_all(session, &found, "Background").await?;
+    for secret in secrets.iter().filter(|one| one.object.name() == templates::secret_name(request.name)) {
+        delete_secrets_elsewhere(session, request, &secret.object).await?;
+    }
     delete_all(session, &secrets, "Background").await?;
     if !keeps_data {
         return Ok(());
@@ -89,6 +92,20 @@ pub(super) async fn run(
         "The data and the passwords are kept in {kept}\nTo bring the database back: {command} --apply\n\
          To delete them too: {command} --delete-data"
     ))
+}
+
+/// Deletes the users' Secrets in other namespaces, which the StatefulSet cannot own.
+async fn delete_secrets_elsewhere(
+    session: &Session,
+    request: &Request<'_>,
+    credentials: &Value,
+) -> Result<(), Error> {
+    for account in Account::all(request.name, &templates::secret_values(credentials)?) {
+        for namespace in &account.namespaces {
+            super::user_secrets::delete(session, request, namespace, &account.secret).await?;
+        }
+    }
+    Ok(())
 }
 
 /// A claim that waits for a new, empty volume has no data.

@@ -1,0 +1,229 @@
+//! Adds and removes the further databases and users of a server.
+//!
+//! The manifest's Secret lists the users, and the servers apply it. This module checks a change against the running
+//! server first, and waits for the result, both with the template's `accountCommand`.
+//!
+//! **Invariant: only this command deletes a database, never a manifest or a restore.**
+
+use std::time::Duration;
+
+use apimachinery::meta::ObjectExt;
+use jiff::SignedDuration;
+use stead_api::change::ChangePlan;
+use templates::{Account, AccountChange, CONNECT_ANNOTATION, ConnectInfo, Manifest, NewAccount, Request};
+
+use super::scaling::is_transient;
+use super::user_secrets;
+use crate::error::Error;
+use crate::remote::{self, Finished};
+use crate::session::Session;
+use crate::verbs::connect::running_pod;
+use crate::{duration, pods};
+
+/// The exit code with which the program refuses a change (`EX_CONFIG`).
+const REFUSED: u8 = 78;
+/// The delay between two runs of the program.
+const STEP_DELAY: Duration = Duration::from_secs(1);
+const REMOVALS: [&str; 3] = ["remove_user", "remove_database", "drop_database"];
+
+/// The flags of `new` for several applications on one server.
+#[derive(Clone, Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("addition").multiple(true).conflicts_with_all(REMOVALS))]
+pub(super) struct AccountFlags {
+    /// Add a database to PostgreSQL, MySQL or MariaDB, with a user of the same name and its Secret
+    #[arg(long, value_name = "NAME", group = "addition", requires = "app")]
+    database: Option<String>,
+    /// Add a user with its Secret, for --database or else for the first database
+    #[arg(long, value_name = "NAME", group = "addition", requires = "app")]
+    user: Option<String>,
+    /// With --user, permit only reads
+    #[arg(long)]
+    read_only: bool,
+    /// With --user or --database, give this namespace the Secret and admit its pods; can be repeated
+    #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
+    for_namespace: Vec<String>,
+    /// Lock a user out and delete its Secret, but keep its data
+    #[arg(long, value_name = "NAME", group = "removal", requires = "app")]
+    remove_user: Option<String>,
+    /// Remove the users of a database, but keep its data
+    #[arg(long, value_name = "NAME", group = "removal", requires = "app")]
+    remove_database: Option<String>,
+    /// With --apply, remove the users of a database and delete its data
+    #[arg(long, value_name = "NAME", group = "removal", requires = "app")]
+    drop_database: Option<String>,
+}
+
+impl AccountFlags {
+    pub(super) fn change(&self) -> Option<AccountChange> {
+        let new = NewAccount {
+            user: self.user.clone(),
+            database: self.database.clone(),
+            is_read_only: self.read_only,
+            namespaces: self.for_namespace.clone(),
+        };
+        (self.user.is_some() || self.database.is_some())
+            .then_some(AccountChange::Add(new))
+            .or_else(|| self.remove_user.clone().map(AccountChange::RemoveUser))
+            .or_else(|| self.remove_database.clone().map(AccountChange::RemoveDatabase))
+            .or_else(|| self.drop_database.clone().map(AccountChange::DropDatabase))
+    }
+
+    /// Rejects the flags that do not fit the rest of the command.
+    pub(super) fn check(&self, new: &super::New) -> Result<(), Error> {
+        let change = self.change();
+        let is_addition = matches!(change, Some(AccountChange::Add(_)));
+        let deletion = if new.delete_data { "--delete-data" } else { "--delete" };
+        let problem = match change {
+            Some(change) if new.delete || new.delete_data => format!(
+                "{deletion} deletes the whole server, so it cannot be combined with {}: to delete only one \
+                 database, use --drop-database NAME --apply",
+                change.flag()
+            ),
+            _ if self.read_only && self.user.is_none() => {
+                "--read-only needs a user: add --user NAME".to_owned()
+            }
+            _ if !self.for_namespace.is_empty() && !is_addition => {
+                "--for-namespace needs a user for that namespace: add --user NAME or --database NAME"
+                    .to_owned()
+            }
+            Some(AccountChange::DropDatabase(_)) if !(new.apply && new.wait) => {
+                "--drop-database needs the running server: add --apply, and omit --wait=false".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(Error::plain(problem))
+    }
+}
+
+/// Fails if the requested change is impossible, and prints its effects. A server that is not running is checked later.
+pub(super) async fn prepare(
+    session: &Session,
+    request: &Request<'_>,
+    manifest: &Manifest,
+) -> Result<(), Error> {
+    let Some(change) = &request.options.account_change else { return Ok(()) };
+    let check = async |arguments: &[&str]| match step(session, request, arguments).await? {
+        Step::Refused(reason) => Err(Error::plain(format!("nothing was changed: {reason}"))),
+        Step::Done | Step::Pending(_) => Ok(()),
+    };
+    let mut plan = ChangePlan::default();
+    for account in manifest.accounts.iter().filter(|account| change.affects(account)) {
+        if account.is_removed {
+            plan.add_effect(
+                format!("user {}", account.user),
+                "its sessions end, and it can no longer log in",
+            );
+        } else {
+            user_secrets::check(session, request, account).await?;
+            check(&["check-user", &account.user, &account.access, &account.database]).await?;
+        }
+    }
+    if let AccountChange::DropDatabase(database) = change {
+        check(&["check-drop", database]).await?;
+        plan.add_effect(format!("database {database}"), "its data is deleted");
+    }
+    super::gate(&session.out, &plan)
+}
+
+/// Waits until the server has applied the change, and then deletes a dropped database.
+pub(super) async fn finish(
+    session: &Session,
+    request: &Request<'_>,
+    manifest: &Manifest,
+    timeout: SignedDuration,
+) -> Result<(), Error> {
+    let Some(change) = &request.options.account_change else { return Ok(()) };
+    let steps = async {
+        for account in manifest.accounts.iter().filter(|account| change.affects(account)) {
+            until_applied(session, request, account).await?;
+        }
+        match change {
+            AccountChange::RemoveDatabase(database) => {
+                let new = session.suggest(&format!("new {} {}", request.app, request.name));
+                session.println(format!(
+                    "The data of {database} is kept\nTo delete it: {new} --drop-database {database} --apply"
+                ))
+            }
+            AccountChange::DropDatabase(database) => {
+                repeat(session, request, &["drop", database]).await?.map_err(Error::plain)?;
+                session.println(format!("database {database} deleted"))
+            }
+            AccountChange::Add(_) | AccountChange::RemoveUser(_) => Ok(()),
+        }
+    };
+    if timeout.is_zero() {
+        return steps.await;
+    }
+    tokio::time::timeout(duration::effective_timeout(timeout), steps).await.map_err(|_| {
+        Error::plain(format!(
+            "the manifest is applied, but {} is not complete: see {}, and run this command again",
+            change.flag(),
+            session.suggest(&format!("logs sts/{} --all-pods", request.name))
+        ))
+    })?
+}
+
+async fn until_applied(session: &Session, request: &Request<'_>, account: &Account) -> Result<(), Error> {
+    let Account { user, access, database, secret, .. } = account;
+    if account.is_removed {
+        repeat(session, request, &["await-removal", user]).await?.map_err(Error::plain)?;
+        return session.println(format!("user {user} removed"));
+    }
+    repeat(session, request, &["await-user", user, access, database]).await?.map_err(|reason| {
+        let undo =
+            session.suggest(&format!("new {} {} --remove-user {user} --apply", request.app, request.name));
+        Error::plain(format!("{reason}\nThe manifest is applied; to take the user out of it: {undo}"))
+    })?;
+    let connect = session.suggest(&format!("connect {} --user {user}", request.name));
+    session.println(format!("user {user} has {access} access to {database}, with secret/{secret}: {connect}"))
+}
+
+/// The result of one run of the template's program.
+enum Step {
+    Done,
+    Pending(String),
+    Refused(String),
+}
+
+/// Runs the program until it is done. The inner error is the reason for a refusal.
+async fn repeat(
+    session: &Session,
+    request: &Request<'_>,
+    arguments: &[&str],
+) -> Result<Result<(), String>, Error> {
+    let mut printed = String::new();
+    loop {
+        match step(session, request, arguments).await? {
+            Step::Done => return Ok(Ok(())),
+            Step::Refused(reason) => return Ok(Err(reason)),
+            Step::Pending(progress) if progress.is_empty() || progress == printed => {}
+            Step::Pending(progress) => {
+                session.print_escaped(format!("{progress}\n"))?;
+                printed = progress;
+            }
+        }
+        tokio::time::sleep(STEP_DELAY).await;
+    }
+}
+
+async fn step(session: &Session, request: &Request<'_>, arguments: &[&str]) -> Result<Step, Error> {
+    let run = async {
+        let set = session.api.get(&session.url("statefulsets", request.name).await?).await?;
+        let info = ConnectInfo::parse(set.annotation(CONNECT_ANNOTATION).unwrap_or_default())?;
+        let mut command =
+            info.account_command.ok_or_else(|| Error::plain("the servers have an older template"))?;
+        command.extend(arguments.iter().map(|argument| (*argument).to_owned()));
+        let pod = running_pod(session, &set).await?;
+        let (container, _) = pods::container(&pod, None)?;
+        remote::capture(session, &pod, &container, &command).await
+    };
+    match run.await {
+        Ok(Finished { exit_code: 0, .. }) => Ok(Step::Done),
+        Ok(Finished { exit_code: REFUSED, stdout }) => Ok(Step::Refused(stdout.trim().to_owned())),
+        Ok(Finished { stdout, .. }) => Ok(Step::Pending(stdout.trim().to_owned())),
+        Err(error) if is_transient(&error) || matches!(error, Error::Plain(_)) => {
+            Ok(Step::Pending(format!("retrying: {error}")))
+        }
+        Err(error) => Err(error),
+    }
+}
