@@ -21,8 +21,17 @@ use crate::restore::adapt::{kind, pod_spec_pointer};
 /// The key with a user that the restored data has, and that the pods must lock out.
 const REVOKED_USERNAME: &str = "revoked-username";
 /// The options of the objects that a restore does not revert: Services, certificates and PVCs.
-const CURRENT_OPTIONS: [&str; 8] =
-    ["/id", "/serviceType", "/sourceRanges", "/hosts", "/tls", "/size", "/storageClass", "/parameters/ipv6"];
+const CURRENT_OPTIONS: [&str; 9] = [
+    "/id",
+    "/serviceType",
+    "/sourceRanges",
+    "/exposeReads",
+    "/hosts",
+    "/tls",
+    "/size",
+    "/storageClass",
+    "/parameters/ipv6",
+];
 /// A shorter password may be an ordinary word, so it is replaced only in a URL, or as a value that is named a password.
 const DISTINCTIVE_LENGTH: usize = 12;
 /// The words by which the names of keys and variables are recognized.
@@ -83,7 +92,9 @@ struct Database<'a> {
 
 /// The other keys, such as Kafka's cluster ID, belong to the data.
 fn is_login(key: &str) -> bool {
-    key.ends_with("password") || matches!(key, "username" | "previous-username" | "member-key")
+    key.ends_with("password")
+        || key.starts_with("user.")
+        || matches!(key, "username" | "previous-username" | "member-key")
 }
 
 fn decode(value: &Value) -> Option<String> {
@@ -193,7 +204,8 @@ impl Database<'_> {
         let data = self.secret["data"].as_object()?;
         let mut keys = data.keys().filter(|key| key.ends_with("password") && !key.starts_with("previous-"));
         let key = keys.find(|key| self.former.contains(key, password))?;
-        decode(&data[key])
+        // A removed user has an empty one.
+        decode(&data[key]).filter(|current| !current.is_empty())
     }
 
     fn successor_of_user(&self, user: &str) -> Option<String> {

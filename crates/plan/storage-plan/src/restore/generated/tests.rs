@@ -63,6 +63,23 @@ fn logins_and_exposure_stay_while_the_cluster_id_and_other_options_follow_the_da
 }
 
 #[test]
+fn a_removed_user_stays_removed_and_an_added_one_stays() {
+    let then = [("user.a.access", "read app"), ("user.a.password", LEAKED), ("user.a.namespaces", "old")];
+    let now = [
+        ("user.a.access", "read app"),
+        ("user.a.password", ""),
+        ("user.b.access", "write b"),
+        ("user.b.password", "new"),
+        ("user.b.namespaces", "web"),
+    ];
+    let live = credentials("db-credentials", "app: postgres", &now);
+    let repetition = secret("own", &[("password", LEAKED)]);
+    let mut objects = [credentials("db-credentials", "app: postgres", &then), repetition.clone()];
+    keep_current(&world_with(&live), "ns", &[], &mut objects);
+    assert_eq!(objects, [live, repetition]);
+}
+
+#[test]
 fn other_objects_get_the_current_login_also_without_the_saved_secret() {
     let login =
         |user, password, admin| [("username", user), ("password", password), ("admin-password", admin)];
