@@ -3,6 +3,8 @@
 # Galera aborts transactions that change one row on different members, so the Service for writes selects one member.
 # Two writers lose no data, and therefore need no fencing.
 set -uo pipefail
+declare -A secret
+declare -a users
 source /scripts/credentials.sh
 source /scripts/service.sh
 source /scripts/session.sh
@@ -20,13 +22,16 @@ candidates() {
 }
 
 route() {
-  local ready previous=$writer
+  local ready user previous=$writer
   load_writer || return
   [ "$(< /scripts/writers)" = one ] || { set_writer ''; return; }
   # Pooled connections would otherwise keep writing here
   if [[ $previous == "$HOSTNAME" && $writer && $writer != "$HOSTNAME" && ! -e /tmp/stopping ]]; then
     read_secret
     check_secret && mariadb -e "KILL CONNECTION USER $(literal username)"
+    for user in "${users[@]}"; do
+      [[ ${secret[user.$user.access]-} != write* ]] || mariadb -e "KILL CONNECTION USER '$user'"
+    done
   fi
   ready=$(candidates) || return
   [[ $writer && $ready == *"$writer"* ]] && return

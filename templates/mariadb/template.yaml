@@ -4,6 +4,10 @@ size: {default: 10Gi, min: 1Gi}
 memory: {default: 1Gi, min: 512Mi}
 credentials: {username: app, database: app}
 passwords: [password, admin-password]
+expose-reads: true
+accounts:
+  reserved-users: root|mysql|public|none|stead_.*
+  reserved-databases: mysql|sys|(information|performance)_schema
 parameters:
   plaintext:
     description: whether clients in the cluster can connect without TLS, true or false
@@ -34,3 +38,4 @@ fixes:
 - the members report whether they accept writes, so an outage raises an alert
 - snapshots are consistent on file systems such as ZFS
 - a restore does not bring back a replaced user
+- the server can have further databases and users

@@ -4,6 +4,7 @@ set -u
 declare -A secret
 source /scripts/credentials.sh
 source /scripts/session.sh
+source /scripts/accounts.sh
 
 # Statements go through stdin, which keeps passwords out of the process list
 sql() { mariadb --default-character-set=utf8mb4 --binary-mode -NB "${@:2}" <<< "SET sql_mode = ''; $1"; }
@@ -40,9 +41,11 @@ while true; do
       # Pods of a manifest without route.sh have no token
       if [[ ! $applied && -d /var/run/secrets/kubernetes.io ]]; then bash /scripts/route.sh watch & fi
       applied=${secret[*]@Q}
+      reconcile_users
       touch /tmp/configured
       report 'applied the credentials'
     fi
+    [ "$applied" != "${secret[*]@Q}" ] || reconcile_users
     # This also reloads Galera's certificate
     if [ "$loaded" != "$certificate" ] && sql 'FLUSH LOCAL SSL'; then
       loaded=$certificate

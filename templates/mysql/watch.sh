@@ -3,6 +3,7 @@
 declare -A secret
 source /scripts/lib.sh
 source /scripts/group.sh
+source /scripts/accounts.sh
 
 # Offline mode disconnects clients and keeps them out
 serve() { sql 'SET GLOBAL offline_mode = OFF'; }
@@ -13,6 +14,7 @@ lead() {
   # A primary that was copied from a replica has that replica's settings
   stop_following && apply_accounts && sql 'SET GLOBAL event_scheduler = ON' || return
   applied=${secret[*]@Q}
+  reconcile_users
   report 'applied the credentials'
 }
 
@@ -70,6 +72,7 @@ while true; do
   else
     follow
   fi
+  reconcile_users
   if has_changed /tls; then certificate=$(< /tls/tls.crt); fi
   if [ "$loaded" != "$certificate" ] && sql 'SET sql_log_bin = OFF; ALTER INSTANCE RELOAD TLS'; then
     loaded=$certificate

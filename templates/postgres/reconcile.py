@@ -9,6 +9,7 @@ from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
+import accounts
 import credentials
 import import_monitor
 import probes
@@ -77,6 +78,7 @@ class Reconciler:
         self.secret: Path | None = None
         self.next_check: float = 0
         self.limits, self.replica = Limits(), readiness.Replica()
+        self.accounts = accounts.Reconciler()
 
     def step(self, cursor: Any) -> None:
         if (certificate := mounted("/tls")) != self.certificate:
@@ -94,6 +96,7 @@ class Reconciler:
             if secret != self.secret:
                 apply_secret(cursor, secret)
                 self.secret = secret
+            self.accounts.lead(cursor, secret)
             readiness.report(None)
             slots.renew_lost(cursor)
 
@@ -104,6 +107,7 @@ class Reconciler:
         if not (is_streaming := receiver == ["streaming"]):
             release_orphaned_lease()
         if is_due or not readiness.JOINED.exists():
+            self.accounts.follow(cursor, mounted("/credentials"))
             self.limits.step(cursor, is_replica=True)
             self.replica.step(cursor, is_streaming)
             if is_streaming:

@@ -4,6 +4,10 @@ size: {default: 10Gi, min: 1Gi}
 memory: {default: 1Gi, min: 256Mi}
 credentials: {username: app, database: app}
 passwords: [password, admin-password]
+expose-reads: true
+accounts:
+  reserved-users: postgres|replicator|rewinder|public|none|pgbouncer|(pg|stead)_.*
+  reserved-databases: template[01]|pgbouncer(_auth)?
 fixes:
 - a stalled replica leaves the Service for reads and catches up
 - a replica with a damaged checkpoint copies the primary again
@@ -15,6 +19,7 @@ fixes:
 - an idle server needs less CPU time
 - the members report whether they accept writes, so an outage raises an alert
 - a clone never writes to the original's archive in S3, also after its manifest is applied again
+- the server can have further databases and users
 secret-keys:
   AWS_ACCESS_KEY_ID: &all-keys
     create a Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and password, and keep them outside the

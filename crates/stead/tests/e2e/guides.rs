@@ -1,5 +1,6 @@
 //! Runs the commands of the manual's guides against real databases.
 
+mod applications;
 mod compose;
 mod drivers;
 mod kafka;

@@ -5,14 +5,12 @@
 //!
 //! **Invariant: only this command deletes a database, never a manifest or a restore.**
 
-use std::time::Duration;
-
 use apimachinery::meta::ObjectExt;
 use jiff::SignedDuration;
 use stead_api::change::ChangePlan;
 use templates::{Account, AccountChange, CONNECT_ANNOTATION, ConnectInfo, Manifest, NewAccount, Request};
 
-use super::scaling::is_transient;
+use super::steps::{STEP_DELAY, Steps, is_transient};
 use super::user_secrets;
 use crate::error::Error;
 use crate::remote::{self, Finished};
@@ -22,8 +20,6 @@ use crate::{duration, pods};
 
 /// The exit code with which the program refuses a change (`EX_CONFIG`).
 const REFUSED: u8 = 78;
-/// The delay between two runs of the program.
-const STEP_DELAY: Duration = Duration::from_secs(1);
 const REMOVALS: [&str; 3] = ["remove_user", "remove_database", "drop_database"];
 
 /// The flags of `new` for several applications on one server.
@@ -79,6 +75,9 @@ impl AccountFlags {
                  database, use --drop-database NAME --apply",
                 change.flag()
             ),
+            Some(change) if new.import.is_given() => {
+                format!("{} cannot be combined with an import: use it after --finish-import", change.flag())
+            }
             _ if self.read_only && self.user.is_none() => {
                 "--read-only needs a user: add --user NAME".to_owned()
             }
@@ -191,16 +190,12 @@ async fn repeat(
     request: &Request<'_>,
     arguments: &[&str],
 ) -> Result<Result<(), String>, Error> {
-    let mut printed = String::new();
+    let mut steps = Steps::new(session);
     loop {
         match step(session, request, arguments).await? {
             Step::Done => return Ok(Ok(())),
             Step::Refused(reason) => return Ok(Err(reason)),
-            Step::Pending(progress) if progress.is_empty() || progress == printed => {}
-            Step::Pending(progress) => {
-                session.print_escaped(format!("{progress}\n"))?;
-                printed = progress;
-            }
+            Step::Pending(progress) => steps.report(&progress)?,
         }
         tokio::time::sleep(STEP_DELAY).await;
     }

@@ -1,5 +1,6 @@
 //! `new`: generates the manifest of a database from a template, and optionally applies it.
 
+mod accounts;
 mod changes;
 mod cluster;
 mod delete;
@@ -9,6 +10,7 @@ mod members;
 mod scaling;
 mod steps;
 mod storage_class;
+mod user_secrets;
 mod wait;
 
 use std::path::PathBuf;
@@ -61,6 +63,9 @@ pub struct New {
     /// Like --expose, but only for the clients in this range, such as 192.0.2.0/24; can be repeated
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     expose_to: Option<Vec<String>>,
+    /// With --expose, also accept reads on the next port, such as 5433
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    expose_reads: Option<bool>,
     /// A further DNS name or IP address for the certificate; can be repeated
     #[arg(long, value_delimiter = ',')]
     host: Option<Vec<String>>,
@@ -73,6 +78,8 @@ pub struct New {
     /// Set any setting of the engine, such as work_mem=64MB, or remove it with KEY-; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_setting)]
     setting: Vec<(String, Option<String>)>,
+    #[command(flatten)]
+    accounts: accounts::AccountFlags,
     /// Show what --apply would change, without changing it
     #[arg(long, requires = "app", group = "mode")]
     diff: bool,
@@ -112,6 +119,7 @@ pub struct New {
 
 impl New {
     pub(crate) async fn run(&self, session: Result<Session, Error>) -> Result<(), Error> {
+        self.accounts.check(self)?;
         let catalog = files::catalog(self.templates.as_deref())?;
         let out = session.as_ref().map_or_else(|_| Out::stdout(), |session| session.out.clone());
         let Some(app) = &self.app else {
@@ -233,6 +241,7 @@ impl New {
                 .try_for_each(|hazard| session.eprintln(format!("Warning: {}", hazard.message)));
         }
         check_hazards(&session.out, hazards)?;
+        accounts::prepare(session, request, &manifest).await?;
         let importer = self.importer(session, request);
         let import = importer.before_apply(catalog, existing.as_ref(), &mut objects, self.wait).await?;
         if let Some(scaler) = &scaler {
@@ -240,12 +249,13 @@ impl New {
             scaler.permit(session, &mut objects).await?;
         }
         cluster::apply(session, &objects, existing.is_none()).await?;
+        user_secrets::update(session, request, &manifest).await?;
         cluster::report_leftovers(session, &previous, &manifest).await?;
         if let Some(import) = import {
             wait::until_ready(session, request, &objects, false, self.timeout).await?;
             return importer.start(&import).await;
         }
-        self.finish(session, catalog, request, &objects, scaler).await
+        self.finish(session, catalog, request, &manifest, &objects, scaler).await
     }
 
     fn importer<'a>(&'a self, session: &'a Session, request: &'a Request<'a>) -> Importer<'a> {
@@ -284,6 +294,7 @@ impl New {
         session: &Session,
         catalog: &Catalog,
         request: &Request<'_>,
+        manifest: &Manifest,
         objects: &[ResolvedObject],
         scaler: Option<Scaler<'_>>,
     ) -> Result<(), Error> {
@@ -299,6 +310,7 @@ impl New {
         if is_addon {
             return session.println(format!("{} is ready", request.name));
         }
+        accounts::finish(session, request, manifest, self.timeout).await?;
         wait::print_results(session, request).await?;
         let connect = session.suggest(&format!("connect {}", request.name));
         session.println(format!("{} is ready: {connect}", request.name))
@@ -319,10 +331,12 @@ impl New {
             image: self.image.clone(),
             service_type: service_type.or_else(|| has_ranges.then(|| "LoadBalancer".to_owned())),
             source_ranges,
+            expose_reads: self.expose_reads,
             tls: self.tls.clone(),
             hosts: self.host.as_ref().map(without_empty),
             parameters: self.set.iter().cloned().collect(),
             settings: self.setting.iter().cloned().collect(),
+            account_change: self.accounts.change(),
         }
     }
 }

@@ -14,7 +14,7 @@ pub(super) const UNFINISHED: u8 = 75;
 /// Higher exit codes report a signal, as when the container restarts.
 const LAST_OWN_EXIT_CODE: u8 = 127;
 /// The delay between two runs.
-const STEP_DELAY: Duration = Duration::from_secs(1);
+pub(super) const STEP_DELAY: Duration = Duration::from_secs(1);
 
 /// The runs of one phase.
 pub(super) struct Steps<'a> {
@@ -68,7 +68,7 @@ pub(super) async fn within<T>(
 }
 
 /// Returns whether a restart of the pod or of the API server can cause the error.
-fn is_transient(error: &Error) -> bool {
+pub(super) fn is_transient(error: &Error) -> bool {
     match error {
         Error::Server(status) => !matches!(status.code, 401 | 403),
         Error::Unreachable(_) | Error::NotRunning { .. } => true,

@@ -53,6 +53,10 @@ pub(super) struct ImportFlags {
 }
 
 impl ImportFlags {
+    pub(super) fn is_given(&self) -> bool {
+        self.import_from.is_some() || self.ends_import()
+    }
+
     pub(super) fn ends_import(&self) -> bool {
         self.finish_import || self.cancel_import
     }
