@@ -64,7 +64,7 @@ create_server() {
     sql admin "create role manual login password 'manual'; grant select on notes to manual" legacy
     sql admin 'grant create on schema public to public' app
   else
-    sql admin "create user manual identified by 'manual'; grant select on legacy.* to manual"
+    sql admin "create user 'manual' identified by 'manual'; grant select on legacy.* to 'manual'"
   fi
 }
 
@@ -198,7 +198,7 @@ check_copy() {
 check_new_writer() {
   local selector='statefulset.kubernetes.io/pod-name' next=shop-1 session
   [[ $(stead get service shop -o jsonpath='{.spec.selector}') != *$next* ]] || next=shop-2
-  fails 'Lost connection|killed' sql blog "$nap" &
+  fails 'Lost connection|unexpected eof' sql blog "$nap" &
   session=$!
   eventually prints 1 sql admin "select count(*) from information_schema.processlist where info = '$nap'"
   stead patch service shop -p "{\"spec\": {\"selector\": {\"$selector\": \"$next\"}}}"
