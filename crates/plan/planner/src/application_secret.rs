@@ -3,8 +3,8 @@
 //! A manifest cannot contain it: the CA is issued later, and the password changes in another Secret. The StatefulSet
 //! requests it, because a user who can change that can already mount every Secret of the namespace.
 //!
-//! Each further user has such a Secret. **Another namespace gets it only if both sides agree**: the credentials name the
-//! namespace, and a Secret there names the database. The controller fills that Secret, and never creates it.
+//! Each further user has such a Secret. **Another namespace gets it only if both sides agree**: the credentials name
+//! the namespace, and a Secret there names the database. The controller fills that Secret, and never creates it.
 //!
 //! A copy of the credentials belongs to the PVCs, so that deleting the manifest does not lock the data. Once a
 //! password has changed, another copy outlives the namespace, so that a restore does not bring back the former one.
