@@ -15,11 +15,16 @@ import import_monitor
 import probes
 import readiness
 import slots
-from cluster import FAILURES, POD, Record, api, column, log, members, replicas, session, voters
+from cluster import FAILURES, POD, Json, Record, api, column, log, members, replicas, session, voters
 from limits import Limits
 from repair import Monitor
 from settings import parameters
 from versions import DATA
+
+# Records in Patroni's configuration that commits need a replica, until the number of servers is lowered
+GROWN = "has_three_servers"
+STREAMING = """select distinct application_name from pg_stat_replication
+    where (usename, state) = ('replicator', 'streaming')"""
 
 
 def mounted(volume: str) -> Path:
@@ -27,7 +32,20 @@ def mounted(volume: str) -> Path:
     return Path(volume, "..data").resolve()
 
 
-def lead(has_failover_slots: bool = False) -> bool:
+def commit_rule(config: Json, count: int, streaming: int) -> Json:
+    """Returns Patroni's settings for `count` servers, of which `streaming` replicas have caught up.
+
+    With fewer than three servers, waiting for a replica would block writes during every restart, and a quorum would
+    wait for the former primary after a handover. A growing database keeps that rule until two replicas vote.
+    """
+    has_two_voters = len(voters()) > 1
+    is_strict = count >= 3 and bool(has_two_voters or config.get(GROWN) or config.get("synchronous_mode_strict"))
+    # Only a quorum has a second voter
+    is_quorum = is_strict or has_two_voters or (count >= 3 and streaming > 1)
+    return {"synchronous_mode": "quorum" if is_quorum else True, "synchronous_mode_strict": is_strict, GROWN: is_strict}
+
+
+def lead(has_failover_slots: bool = False, streaming: int = 0) -> bool:
     """Returns whether this server holds the lease, and if so, updates the cluster-wide state."""
     labelled = members(",role=primary")
     if Record("leader").get("leader") != POD:
@@ -37,13 +55,9 @@ def lead(has_failover_slots: bool = False) -> bool:
         if pod["name"] != POD:
             patch = {"resourceVersion": pod["resourceVersion"], "labels": {"role": None}}
             api(f"pods/{pod['name']}", {"metadata": patch})
-    # With fewer than three servers, waiting for a replica would block writes during every restart, and a quorum
-    # would wait for the former primary after a handover
     count, record = replicas(), Record("config")
     config = json.loads(record.get("config", "{}"))
-    quorum = count >= 3 or len(voters()) > 1
-    wanted = deepcopy(config)
-    wanted.update(synchronous_mode="quorum" if quorum else True, synchronous_mode_strict=count >= 3)
+    wanted = deepcopy(config) | commit_rule(config, count, streaming)
     # A consumer must not receive changes that the next primary may lack
     if has_failover_slots:
         parameters(wanted)["synchronized_standby_slots"] = ",".join(sorted(voters())).replace("-", "_")
@@ -91,7 +105,9 @@ class Reconciler:
             self.follow(cursor, is_due)
             return
         secret = mounted("/credentials")
-        if (secret != self.secret or is_due) and lead(bool(column(cursor, slots.FAILOVER))):
+        if secret == self.secret and not is_due:
+            return
+        if lead(bool(column(cursor, slots.FAILOVER)), len(column(cursor, STREAMING))):
             self.limits.step(cursor, is_replica=False)
             if secret != self.secret:
                 apply_secret(cursor, secret)

@@ -113,7 +113,7 @@ class Database:
     def __init__(self):
         self.statements = []
         self.results = {"pg_is_in_recovery": [False], "pg_replication_slots": [], "pg_settings": [],
-                        "replay_paused": [False], "replay_lsn": [0]}
+                        "replay_paused": [False], "replay_lsn": [0], "distinct application_name": []}
 
     def execute(self, statement, _values=()):
         self.statements.append(render(statement))

@@ -21,14 +21,46 @@ def applied(monkeypatch):
 
 
 @pytest.mark.parametrize("replicas, voters, mode, strict", [
-    (1, "", True, False), (2, "db-1", True, False), (2, "db-1,db-2", "quorum", False), (3, "", "quorum", True),
+    (1, "", True, False), (2, "db-1", True, False), (2, "db-1,db-2", "quorum", False),
+    (3, "db-1,db-2", "quorum", True),
 ])
 def test_synchronous_mode_follows_the_number_of_servers(api, replicas, voters, mode, strict):
     api.scale(replicas)
     api.annotate("sync", sync_standby=voters)
     assert reconcile.lead() and reconcile.lead()
-    assert api.settings() == {"ttl": 20, "synchronous_mode": mode, "synchronous_mode_strict": strict}
+    assert api.settings() == {"ttl": 20, "synchronous_mode": mode, "synchronous_mode_strict": strict,
+                              reconcile.GROWN: strict}
     assert api.patched == ["configmaps/db-config"]
+
+
+def test_growing_database_requires_a_replica_once_two_vote_and_until_it_shrinks(api):
+    for replicas, streaming, voters, mode, strict in [
+        (1, 0, "", True, False),
+        (3, 0, "", True, False),
+        (3, 1, "db-1", True, False),
+        (3, 2, "db-1", "quorum", False),
+        (3, 2, "db-1,db-2", "quorum", True),
+        (3, 0, "", "quorum", True),
+        (5, 0, "", "quorum", True),
+        (0, 0, "", "quorum", True),
+        (2, 1, "db-1", True, False),
+        (3, 1, "db-1", True, False),
+    ]:
+        api.scale(replicas)
+        api.annotate("sync", sync_standby=voters)
+        reconcile.lead(streaming=streaming)
+        assert (api.settings()["synchronous_mode"], api.settings()["synchronous_mode_strict"]) == (mode, strict)
+
+
+@pytest.mark.parametrize("config", [
+    '{"synchronous_mode": true, "synchronous_mode_strict": true}',  # A new database, or one without the record
+    '{"synchronous_mode_strict": false, "has_three_servers": true}',  # After patronictl edit-config
+])
+def test_three_servers_require_a_replica_unless_they_are_growing(api, config):
+    api.annotate("config", config=config)
+    api.annotate("sync", sync_standby="")
+    reconcile.lead()
+    assert api.settings()["synchronous_mode_strict"] and api.settings()["synchronous_mode"] == "quorum"
 
 
 @pytest.mark.parametrize("replicas, config", [(0, '{"synchronous_mode_strict": true}'), (3, None)])

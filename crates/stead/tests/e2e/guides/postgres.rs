@@ -155,6 +155,38 @@ impl Shop {
             stead.wait("delete", "pod/shop-1");
         });
     }
+
+    fn requires_replica(&self) -> bool {
+        let config = self.stead.field("configmap/shop-config", ".metadata.annotations.config");
+        serde_json::from_str::<serde_json::Value>(&config).expect("JSON")["synchronous_mode_strict"] == true
+    }
+
+    /// Grows from one server to three, which no node accepts at first, and then stops both replicas.
+    fn grow(&self) {
+        let stead = &self.stead;
+        let node = stead.field("pod/shop-0", ".spec.nodeName");
+        let set_node = |command: &str| drop(stead.run(&format!("{command} {node}")));
+        self.under_writes("growing", || {
+            set_node("cordon");
+            stead.run("new postgres shop --replicas 3 --apply --wait=false");
+            // The primary reads the number of servers before it applies the Secret.
+            let applied = || stead.run("logs shop-0 -c postgres").matches("applied the credentials").count();
+            let before = applied();
+            stead.run(r#"patch secret shop-credentials -p '{"stringData":{"admin-password":"growing"}}'"#);
+            until("the primary has seen the change", || applied() > before);
+            assert!(!self.requires_replica());
+            self.sql("insert into growing values (null); delete from growing where n is null");
+            set_node("uncordon");
+            stead.wait("jsonpath={.status.readyReplicas}=3", "sts/shop");
+        });
+        until("commits need a replica", || self.requires_replica());
+        set_node("cordon");
+        stead.run("delete pod shop-1 shop-2");
+        super::key_value::wait_for_output(stead, "why sts/shop", "commits wait for a replica");
+        stead.run("new postgres shop --replicas 1 --apply --wait=false");
+        self.sql("create table alone ()");
+        set_node("uncordon");
+    }
 }
 
 #[test]
@@ -175,6 +207,7 @@ fn credentials_change_and_servers_restart_without_losing_writes() {
     shop.reject_invalid_secrets();
     shop.remove_stale_label();
     shop.maintain();
+    shop.grow();
     shop.guide.run(&shop.stead, "Delete the database");
     let remaining = || shop.stead.run("get all,pvc,cm,secret,sa,role,rolebinding,pdb,netpol -o name");
     until("every object is deleted", || !remaining().contains("shop"));
