@@ -28,7 +28,7 @@ tls() {
 encode() {
   local api body frame bytes='' i
   case $1 in
-    brokers) api=003c0002 body=000101 ;;  # DescribeCluster, with the fenced brokers
+    brokers | cluster) api=003c0002 body=000101 ;;  # DescribeCluster, with the fenced brokers
     partitions) api=0003000c body=000000 ;;  # Metadata of all topics
     moves) api=002e0000 body=0000271000 ;;  # ListPartitionReassignments
     voters) api=00370000 body=02135f5f636c75737465725f6d6574616461746102000000000000 ;;  # DescribeQuorum

@@ -2,6 +2,7 @@
 # Lists have commas, and "-" is the empty one.
 #
 #   brokers      broker ID RACK IS_FENCED
+#   cluster      cluster ID
 #   partitions   partition TOPIC INDEX LEADER REPLICAS IN_SYNC     LEADER is -1 if there is none
 #   moves        move TOPIC INDEX REPLICAS ADDING REMOVING
 #   voters       voter ID HAS_ALL_COMMITTED_RECORDS
@@ -37,8 +38,9 @@ function skip_tags(  left) {
 }
 function check_error() { if (integer(2)) exit 1 }
 
+function cluster_id() { skip(4); check_error(); string(); skip(1); return string() }
 function brokers(  left, id, rack) {
-  skip(4); check_error(); string(); skip(1); string(); skip(4)
+  cluster_id(); skip(4)
   for (left = count(); left > 0; left--) {
     id = integer(4); string(); skip(4); rack = string()
     print "broker", id, rack, byte()
@@ -99,6 +101,7 @@ function disk(  topics, left, topic, number, capacity, free) {
 END {
   skip(4); skip_tags()
   if (request == "brokers") brokers()
+  if (request == "cluster") print "cluster", cluster_id()
   if (request == "partitions") partitions()
   if (request == "moves") moves()
   if (request == "voters") voters()

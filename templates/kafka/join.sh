@@ -1,5 +1,6 @@
 #!/bin/bash
-# Waits until a member with an empty volume can start without destroying the other copies
+# Waits until a member with an empty volume can start without destroying the other copies, and writes the ID of
+# its cluster. The ID in the Secret is only for a new cluster, because a regenerated manifest has another one
 # shellcheck disable=SC2154
 . /scripts/common.sh
 
@@ -30,12 +31,13 @@ obstacle() {
 until is_new_cluster; do
   problem='the other voters are neither all new nor all running; if two have lost their data, restore a backup'
   for ((n = 0; n < VOTERS; n++)); do
-    if [ "$n" != "$id" ] && state=$(ask "$(host_of $n)" voters partitions); then
+    if [ "$n" != "$id" ] && state=$(ask "$(host_of $n)" cluster voters partitions); then
       problem=$(obstacle <<< "$state")
       break
     fi
   done
   if [ -z "$problem" ]; then
+    sed -n 's/^cluster //p' <<< "$state" > "$run/cluster-id"
     echo 'joining the existing cluster'
     exit 0
   fi
@@ -43,4 +45,5 @@ until is_new_cluster; do
   ((++attempts % 10)) || echo "still waiting after $SECONDS seconds"
   sleep 1
 done
+head -c 22 /credentials/cluster-id > "$run/cluster-id"
 echo 'all voters are new: starting a new cluster'

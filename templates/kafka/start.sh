@@ -18,7 +18,7 @@ exit_if_rejected() {
 format() {
   rm -rf "$volume/new"
   { cat "$run/server.properties"; echo "log.dirs=$volume/new"; } > "$run/format.properties"
-  cluster=$(head -c 22 /credentials/cluster-id)
+  cluster=$(< "$run/cluster-id")
   if ! run_tool storage format --config "$run/format.properties" --cluster-id="$cluster" > "$run/fatal" 2>&1; then
     cat "$run/fatal"
     exit_if_rejected "$run/fatal"
@@ -45,6 +45,13 @@ stop() {
 }
 
 bash /scripts/configure.sh & wait $!
+# identity.sh marks a volume that was formatted for another cluster, and has no messages
+if [ -e "$volume/misformatted" ]; then
+  rm -rf "$volume/log"
+  sync "$volume"
+  rm "$volume/misformatted"
+  sync "$volume"
+fi
 [ -e "$volume/log" ] || rm -f "$volume/joined" "$volume/users"
 bash /scripts/agent.sh &
 if [ ! -e "$volume/log" ]; then
@@ -63,6 +70,7 @@ KAFKA_OPTS="-Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=1 -XX:+Exit
   LOG_DIR=$run EXTRA_ARGS='' /opt/kafka/bin/kafka-server-start.sh "$run/server.properties" &
 broker=$! status=0
 trap stop TERM
+bash /scripts/identity.sh "$broker" &
 wait $broker || status=$?
 [ $status != 1 ] || exit_if_rejected "$run/fatal"
 exit $status

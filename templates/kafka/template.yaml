@@ -33,3 +33,5 @@ reserved:
   (metadata\.)?log\.dirs?|cordoned\.log\.dirs: the template lays out the volume, and --replicas cordons brokers
   min\.insync\.replicas:
     Kafka stores it when the cluster is created; set it for a topic with `stead connect NAME -- configs`
+fixes:
+- a new broker takes the cluster ID from the other brokers, even if the Secret has another

@@ -93,6 +93,7 @@ def pod(tmp_path):
         ask() { echo "$STATE"; [[ $STATE == *partition* ]]; }
     """)
     pod.write("run/kafka/status")
+    pod.write("credentials/cluster-id", "S" * 32)
     pod.write("var/lib/kafka/data/joined")
     return pod
 
@@ -116,6 +117,31 @@ def test_empty_member_waits_until_it_cannot_harm_the_others(pod, ordinal, new, s
     pod.run("join.sh", ordinal=ordinal, VOTERS="3", NEW=new, STATE=state)
     assert pod.status == (WAITING if obstacle else 0)
     assert (obstacle or "cluster") in pod.output
+
+
+@pytest.mark.parametrize(("new", "expected"), [("db-0 db-2", "S" * 22), ("", "running")])
+def test_only_a_new_cluster_takes_its_id_from_the_secret(pod, new, expected):
+    pod.run("join.sh", ordinal=1, VOTERS="3", NEW=new, STATE=f"cluster running\n{VOTERS}partition t 0 0 1,0,2 0,2")
+    assert pod.read("run/kafka/cluster-id") == expected
+
+
+@pytest.mark.parametrize(("running", "has_joined", "status", "is_discarded"), [
+    ("own", False, "", False),
+    ("other", False, "the broker restarts to format it again", True),
+    ("other", True, "restore the right volume", False),
+    ("", False, "", False),
+])
+def test_volume_of_another_cluster_is_discarded_only_if_it_never_joined(pod, running, has_joined, status, is_discarded):
+    pod.write("scripts/common.sh", pod.read("scripts/common.sh") + """
+        ask() { [ -n "$RUNNING" ] && echo "cluster $RUNNING"; }
+        kill() { record kill; }
+    """)
+    pod.write("var/lib/kafka/data/log/meta.properties", "cluster.id=own\nnode.id=3\n")
+    if not has_joined:
+        (pod.root / "var/lib/kafka/data/joined").unlink()
+    pod.run("identity.sh", ordinal=3, VOTERS="3", RUNNING=running)
+    assert status in pod.output and bool(status) == bool(pod.output)
+    assert pod.has("var/lib/kafka/data/misformatted") == bool(pod.effects) == is_discarded
 
 
 @pytest.mark.parametrize(("state", "is_ready", "writes"), [
@@ -147,7 +173,7 @@ def test_incomplete_response_fails():
     assert all(decode("moves", MOVES[:length]).returncode == 1 for length in range(len(MOVES)))
 
 
-@pytest.mark.parametrize("name", ["brokers", "partitions", "moves", "voters", "disk"])
+@pytest.mark.parametrize("name", ["brokers", "cluster", "partitions", "moves", "voters", "disk"])
 def test_decoder_ends_on_random_input(name):
     rng = random.Random(name)
     for _ in range(40):

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::load::Load;
-use super::{FEW_INTERNAL_PARTITIONS, assert_contains, create_exposed, new, partitions, wait_for_brokers};
+use super::{
+    FEW_INTERNAL_PARTITIONS, SMALL, assert_contains, create_exposed, guide, new, partitions,
+    wait_for_brokers, wait_for_output,
+};
 use crate::harness::{Disk, Hosts, Stead, kill_daemon_and_pods};
 use crate::reboot::discard_runtime_state;
 
@@ -36,6 +39,37 @@ fn nightly_replicas_are_on_different_nodes_and_one_node_can_be_lost() {
     lost.up();
     wait_for_brokers(stead, 5);
     load.check(stead);
+}
+
+#[test]
+#[ignore = "needs root, image kafka"]
+fn nightly_cluster_id_of_the_volumes_wins_over_a_regenerated_secret() {
+    let stead = &Stead::start("kafka-identity", &["kafka"]);
+    let flags = format!("{SMALL} {FEW_INTERNAL_PARTITIONS}");
+    new(stead, &flags);
+    let file = "/var/lib/kafka/data/log/meta.properties";
+    let cluster_id = |pod: &str| stead.shell(pod, &format!("grep cluster.id {file}"));
+    let original = cluster_id("events-0");
+    // Only the volumes remain. While the Secret or its copy exists, the API refuses another manifest.
+    guide().shell(stead, "stead new kafka events --offline | stead delete --cascade=foreground -f -");
+    stead.run("delete secret events-credentials-kept");
+    guide()
+        .shell(stead, &format!("stead new kafka events {flags} --replicas 4 --offline | stead apply -f -"));
+    stead.wait("create", "pod/events-3");
+    wait_for_brokers(stead, 4);
+    assert_eq!(cluster_id("events-3"), original);
+    assert!(!original.contains(&stead.shell("events-3", "head -c 22 /credentials/cluster-id")));
+
+    stead.shell("events-3", &format!("sed -i s/^cluster.id=.*/cluster.id=AAAAAAAAAAAAAAAAAAAAAg/ {file}"));
+    stead.run("delete pod events-3");
+    wait_for_output(stead, "why pod/events-3", "this volume belongs to the cluster AAAAAAAAAAAAAAAAAAAAAg");
+    // An older template has left such a volume on a broker that never joined.
+    let volume = stead.field("pvc/data-events-3", ".spec.volumeName");
+    let path = stead.field(&format!("pv/{volume}"), ".spec.local.path");
+    std::fs::remove_file(format!("{path}/joined")).expect("the marker");
+    stead.run("delete pod events-3");
+    wait_for_brokers(stead, 4);
+    assert_eq!(cluster_id("events-3"), original);
 }
 
 #[test]
