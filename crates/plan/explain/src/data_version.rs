@@ -1,51 +1,50 @@
 //! Recognises a database that exits because a different version wrote its data.
 
+use apimachinery::image_reference::Reference;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use plan_core::objects::{controller_of, namespace};
 use plan_core::pods::spec;
 use plan_core::template::revision_template;
+use plan_core::workload::{Workload, WorkloadRef};
 
 use super::fix::shell_quote;
+use super::stock::{STOCK_IMAGES, Server, StockImage};
 use super::{Cause, Explainer, Fix, Remedy, container, image, namespace_flag};
 
-/// Product names, by the message with which the server rejects its data.
-const MESSAGES: &[(&str, &str)] = &[
-    ("database files are incompatible with server", "PostgreSQL"),
-    (POSTGRES_DATA, "PostgreSQL"),
-    ("Invalid MySQL server downgrade", "MySQL"),
-    ("Invalid MySQL server upgrade", "MySQL"),
-    ("on data directory built by version", "MySQL"),
-    ("Cannot boot server with lower version", "MySQL"),
-    ("from dictionary version", "MySQL"),
-    ("Data Dictionary version '", "MySQL"),
-    ("redo log was created with MySQL", "MySQL"),
-    ("redo log was created before MySQL", "MySQL"),
-    ("redo log was created with MariaDB", "MariaDB"),
-    ("UPGRADE PROBLEM: ", "MongoDB"),
-    ("version of MongoDB is too recent", "MongoDB"),
-    // Not "Failed to start up WiredTiger under any compatibility version", which also follows permission errors.
-    ("WiredTiger file version: this build only supports", "MongoDB"),
-    ("Invalid featureCompatibilityVersion", "MongoDB"),
-    ("Wrong mongod version", "MongoDB"),
-    ("Can't handle RDB format version", "Redis"),
-];
-/// Precedes the major version of the data (`ValidatePgVersion` in `miscinit.c`).
-const POSTGRES_DATA: &str = "initialized by PostgreSQL version ";
+/// Returns the database that wrote the data, according to the output of a server that rejects it.
+fn writer_of(output: &str) -> Option<&'static StockImage> {
+    STOCK_IMAGES.iter().find(|stock| stock.version_messages.iter().any(|message| output.contains(message)))
+}
 
 /// Returns whether a database's output reports that a different version wrote its data.
 pub fn reports_version_mismatch(output: &str) -> bool {
-    MESSAGES.iter().any(|(message, _)| output.contains(message))
+    writer_of(output).is_some()
+}
+
+/// Returns the numbers with which a version such as `8.4-debian` begins.
+fn version_numbers(version: &str) -> Vec<u32> {
+    version.split(['.', '-']).map_while(|part| part.parse().ok()).collect()
+}
+
+fn image_version(image: &str) -> Vec<u32> {
+    let reference = Reference::parse(image).ok();
+    reference.as_ref().and_then(Reference::tag).map(version_numbers).unwrap_or_default()
 }
 
 impl Explainer<'_> {
     /// Returns the version mismatch that a container's last output reports, if any.
     pub(crate) fn version_mismatch(&self, pod: &Pod, container: &str, output: &str) -> Option<Cause> {
-        let (_, product) = MESSAGES.iter().find(|(message, _)| output.contains(message))?;
-        let version = output.split_once(POSTGRES_DATA).and_then(|(_, rest)| rest.split(',').next());
+        let stock = writer_of(output)?;
+        let product = stock.product;
+        let version =
+            stock.data_version_prefix.and_then(|prefix| output.split_once(prefix)?.1.split(',').next());
         let writer =
             version.map_or_else(|| format!("another version of {product}"), |v| format!("{product} {v}"));
         let current = container::image(pod, container);
         let previous = self.previous_image(pod, container, &current, version);
+        let written = version.map(version_numbers).or_else(|| previous.as_deref().map(image_version));
+        let wanted = image_version(&current);
+        let is_downgrade = !wanted.is_empty() && written.is_some_and(|written| wanted < written);
         let previous = shell_quote(previous.as_deref().unwrap_or("IMAGE"));
         // Init containers that prepare the data usually run the same image.
         let all = spec(pod)
@@ -55,20 +54,37 @@ impl Explainer<'_> {
         let images: Vec<String> = same.map(|other| format!("{}={previous}", other.name)).collect();
         let (target, flag) = (image::workload(self, pod), namespace_flag(namespace(&pod.metadata)));
         let command = format!("stead set image {target}{flag} {}", images.join(" "));
-        let tools =
-            if *product == "PostgreSQL" { "pg_upgrade, or a dump and restore" } else { "a dump and restore" };
         let fix = Fix::run(
             Remedy::RestoreImage,
             format!("keep the PVC, and go back to an image of {writer}"),
             command,
         )
-        .then(format!("changing the major version requires migrating the data with {tools}"));
+        .then(self.migration(pod, stock, is_downgrade));
         Some(
             Cause::new(format!(
                 "version mismatch: the data was written by {writer}, and {current} cannot read it"
             ))
             .fix(fix),
         )
+    }
+
+    /// Advises how the data can reach another major version, once the server runs again.
+    fn migration(&self, pod: &Pod, stock: &StockImage, is_downgrade: bool) -> Fix {
+        let workload = self
+            .top_level_owner(pod)
+            .and_then(|(kind, ns, name)| Workload::find(self.world, &ns, WorkloadRef::new(&kind, &name)?));
+        let mut servers = workload.into_iter().flat_map(Server::all);
+        let tools = stock.migration_tools;
+        let by_hand =
+            Fix::from(format!("changing the major version requires migrating the data with {tools}"));
+        let Some(server) = servers.find(|server| server.image == stock && !is_downgrade) else {
+            return by_hand;
+        };
+        let text = match stock.can_import {
+            true => "or, once the server runs again, copy it into a newer, replicated database",
+            false => "to create a replicated database for that data",
+        };
+        by_hand.then(server.replacement(self.world, text))
     }
 
     /// Returns the newest other image in the workload's history, preferring one tagged with the data's version.

@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use plan_core::pods::node_name;
 
+use super::stock::STOCK_IMAGES;
 use super::{Cause, Explainer, container};
 
 /// The exit code of a process that SIGILL killed, and of the shell that started it.
@@ -34,9 +35,11 @@ impl Explainer<'_> {
             return None;
         }
         let (node, image) = (node_name(pod)?, container::image(pod, container));
-        let is_mongodb =
-            [container, &*image, output].iter().any(|text| text.to_lowercase().contains("mongo"));
-        if !is_mongodb {
+        // Other images of the same server need the same features.
+        let mentions =
+            |name: &str| [container, &*image, output].iter().any(|text| text.to_lowercase().contains(name));
+        let mut known = STOCK_IMAGES.iter().filter(|stock| mentions(stock.name));
+        let Some((product, cpu)) = known.find_map(|stock| Some((stock.product, stock.cpu.as_ref()?))) else {
             let text = format!(
                 "the CPU of node {node} rejected an instruction: {image} needs a CPU feature that it lacks, such as \
                  AVX or ARMv8.2, or the program has a bug"
@@ -45,15 +48,20 @@ impl Explainer<'_> {
                 "compare the image's requirements with `lscpu` on that node; in a virtual machine, select the CPU \
                  type `host`",
             ));
-        }
+        };
         let info = self.world.nodes.get("", node).and_then(|node| node.status.as_ref()?.node_info.as_ref());
         let (feature, hint) = match info.map(|info| &*info.architecture) {
-            Some("arm64") => ("ARMv8.2-A", "a Raspberry Pi 5 has it, and earlier models do not"),
-            Some("amd64") => ("AVX", "in a virtual machine, select the CPU type `host`"),
-            _ => ("AVX (x86-64) or ARMv8.2-A (arm64)", "in a virtual machine, select the CPU type `host`"),
+            Some("arm64") => (cpu.arm64.to_owned(), "a Raspberry Pi 5 has it, and earlier models do not"),
+            Some("amd64") => (cpu.amd64.to_owned(), "in a virtual machine, select the CPU type `host`"),
+            _ => (
+                format!("{} (x86-64) or {} (arm64)", cpu.amd64, cpu.arm64),
+                "in a virtual machine, select the CPU type `host`",
+            ),
         };
-        let text =
-            format!("the CPU of node {node} rejected an instruction: MongoDB 5.0 and later need {feature}");
+        let text = format!(
+            "the CPU of node {node} rejected an instruction: {product} {} and later need {feature}",
+            cpu.since
+        );
         Some(Cause::new(text).fix(format!("run it on a CPU with that feature: {hint}")))
     }
 }

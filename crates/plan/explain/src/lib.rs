@@ -61,6 +61,7 @@ mod state_restore;
 mod stateful_set;
 pub mod status;
 mod step;
+pub mod stock;
 mod stored;
 mod suggested_fix;
 pub mod survey;
@@ -137,7 +138,8 @@ pub fn explain(
             if let Some(workload) =
                 WorkloadRef::new(kind, name).and_then(|one| Workload::find(world, namespace, one))
             {
-                chain.causes.extend(explainer.changed_config(workload));
+                chain.causes.extend(stock::Unreplicated::find(world, workload).map(|found| found.cause()));
+                chain.causes.extend(changed_config::changed_config(world, workload));
                 chain.causes.extend(explainer.backups_of(workload));
             }
             chain

@@ -42,6 +42,12 @@ pub enum Remedy {
     ConfirmRecovery,
     /// Returns to the image that can read the data.
     RestoreImage,
+    /// Creates a generated database in place of a stock server.
+    NewDatabase,
+    /// Declares that the replicas share no data.
+    DeclareSeparate,
+    /// Opens a database's client, in which the user runs the printed statement.
+    ChangePassword,
     /// Resumes a paused rollout.
     ResumeRollout,
     /// Deletes the failed snapshot that holds an update, so that it is taken again.

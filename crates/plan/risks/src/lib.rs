@@ -23,6 +23,7 @@ mod simulation;
 mod tests;
 mod workload;
 
+use explain::stock::Unreplicated;
 use jiff::Timestamp;
 use plan_core::World;
 
@@ -30,7 +31,9 @@ pub use backups::backup_states;
 pub use drain::worsened_by_drain;
 use forecast::Forecast;
 pub use loss::Loss;
-pub use report::{Advice, BackupState, DataLoss, Extent, Level, Mode, Recovery, Report, Risk, Subject};
+pub use report::{
+    Advice, BackupState, DataLoss, Extent, Level, Mode, Notice, Recovery, Report, Risk, Subject,
+};
 use workload::Workload;
 
 /// Selects workloads. An empty field matches all.
@@ -87,8 +90,19 @@ pub fn predict(world: &World, losses: &[Loss], scope: Scope<'_>, now: Timestamp)
     Report {
         items,
         degraded: degraded.map(|workload| workload.subject.clone()).collect(),
+        unreplicated: selected.iter().filter_map(|workload| unreplicated(world, workload)).collect(),
         ..Report::default()
     }
+}
+
+fn unreplicated(world: &World, workload: &Workload<'_>) -> Option<Notice> {
+    let found = Unreplicated::find(world, workload.object(world)?)?;
+    let (text, command) = found.replacement().first_step()?;
+    Some(Notice {
+        subject: workload.subject.clone(),
+        text: found.message(),
+        advice: Advice { text, command },
+    })
 }
 
 /// Returns whether a [`survey`] can find a risk of [`Level::Alert`]. This is much cheaper than the survey.

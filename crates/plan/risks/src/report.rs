@@ -17,12 +17,27 @@ pub struct Report {
     /// The workloads that already lack a member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub degraded: Vec<Subject>,
+    /// The workloads whose stock servers do not replicate.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unreplicated: Vec<Notice>,
     /// The workloads that a drain takes out of service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stopped: Vec<Subject>,
     /// Whether each workload and PVC is backed up. It is reported on request, in place of the risks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<BackupState>,
+}
+
+/// A problem of a workload that precedes any loss.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Notice {
+    /// The workload.
+    #[serde(flatten)]
+    pub subject: Subject,
+    /// A description.
+    pub text: String,
+    /// A change that solves the problem.
+    pub advice: Advice,
 }
 
 /// The backup of a workload or a PVC, or the reason why it has none.

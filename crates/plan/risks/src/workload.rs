@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use apimachinery::annotations::{PARTITIONS, PROMOTE, REPLICATION, WHEN_NODE_LOST};
 use apimachinery::partitions::Partitions;
 use apimachinery::replication::{Failover, Replication, Writes};
+use explain::stock::Unreplicated;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -116,8 +117,9 @@ impl<'w> Workload<'w> {
     }
 
     fn new(world: &World, subject: Subject, metadata: ObjectMeta) -> Self {
-        let replication = annotation(&metadata, REPLICATION).and_then(Replication::parse);
         let object = find(world, &subject);
+        let declared = annotation(&metadata, REPLICATION).and_then(Replication::parse);
+        let replication = declared.or_else(|| Unreplicated::find(world, object?).map(|_| Replication::None));
         Self {
             promotes: object.is_some_and(|object| storage_plan::failover::promotes(world, object)),
             requests_promotion: object.is_some() && annotation(&metadata, WHEN_NODE_LOST) == Some(PROMOTE),

@@ -9,6 +9,7 @@ mod moves;
 mod nodes;
 mod references;
 mod restores;
+mod stock;
 mod storage;
 mod workloads;
 
@@ -88,6 +89,11 @@ cases! {
         diagnoses::webhook_blocks_finalizer => [],
         diagnoses::webhook_blocks_dependent => [],
         diagnoses::postgres_version => [RestoreImage],
+    }
+    nightly_advice_about_stock_images_works: in_order, "needs root, image postgres, image mariadb, image redis" {
+        stock::separate_servers => [DeclareSeparate, NewDatabase],
+        stock::postgres_password => [ChangePassword],
+        stock::mariadb_password => [],
     }
     advice_about_certificates_works: with_fast_alerts, "needs root" {
         certificates::expiring => [ReplaceCertificate, RotateCertificates],

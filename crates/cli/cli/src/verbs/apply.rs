@@ -73,11 +73,14 @@ impl Apply {
         };
         let mut failures = Failures::default();
         let mut found_any = false;
+        let mut applied = Vec::new();
         for manifest in self.files.load(session).await? {
             let Some(manifest) = failures.record(session, manifest)?.filter(is_selected) else { continue };
             found_any = true;
-            failures.record(session, self.apply_object(session, &manifest).await)?;
+            let result = failures.record(session, self.apply_object(session, &manifest).await)?;
+            applied.extend(result.map(|()| manifest));
         }
+        super::why::stock::warn_after_apply(session, &applied).await?;
         if !found_any && !failures.any() {
             return Err(Error::plain("no objects passed to apply"));
         }

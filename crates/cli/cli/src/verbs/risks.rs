@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use risks::{Level, Report, Subject};
+use risks::{Level, Notice, Report, Subject};
 use serde_json::{Value, json};
 use storage_plan::backup::API_VERSION;
 
@@ -88,6 +88,10 @@ impl Risks {
                 advice.filter(|advice| printed.insert(*advice)).map(|advice| format!("  → {advice}\n")),
             );
         }
+        for Notice { subject, text: problem, advice } in &report.unreplicated {
+            let scope = if self.all_namespaces { scope(subject, None) } else { String::new() };
+            text += &format!("{subject}{scope}: {problem}\n  → {advice}\n");
+        }
         text
     }
 }
@@ -102,7 +106,9 @@ async fn fetch(session: &Session, url: &Url) -> Result<Option<Report>, Error> {
     let Some(body) = session.api.find(url).await? else { return Ok(None) };
     let mut report: Report = serde_json::from_value(body)
         .map_err(|error| Error::plain(format!("cannot read the server's risks: {error}")))?;
-    for command in report.items.iter_mut().filter_map(|risk| risk.advice.as_mut()?.command.as_mut()) {
+    let advice = report.items.iter_mut().filter_map(|risk| risk.advice.as_mut());
+    let advice = advice.chain(report.unreplicated.iter_mut().map(|notice| &mut notice.advice));
+    for command in advice.filter_map(|advice| advice.command.as_mut()) {
         *command = session.flags.add_to(command);
     }
     Ok(Some(report))

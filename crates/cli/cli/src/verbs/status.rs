@@ -45,6 +45,7 @@ impl Status {
             fetch(session, namespace, namespace.is_none(), &Value::Null, Snapshots::Unfinished).await?;
         let mut found = status::evaluate(&world, &events, namespace, Timestamp::now());
         add_total_losses(session, &world, namespace, &mut found.findings).await?;
+        found.findings.extend(status::stock_servers(&world, namespace));
         found.findings.extend(failing_resources(session, &world, namespace).await);
         if namespace.is_none() {
             found.findings.extend(self.host.iter().cloned());

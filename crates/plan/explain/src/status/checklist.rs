@@ -13,6 +13,7 @@ use storage_plan::restore::rehearsals::budget;
 use super::Category::{Advice, Broken, Unprotected};
 use super::Finding;
 use crate::namespace_flag;
+use crate::stock::password::InitialPasswords;
 
 /// The namespace label that enforces a Pod Security level.
 const ENFORCE: &str = "pod-security.kubernetes.io/enforce";
@@ -120,10 +121,8 @@ fn access(world: &World) -> Vec<Finding> {
             let ns = namespace(&secret.metadata);
             let object = format!("secret/{}", name(&secret.metadata));
             let arguments = format!("edit {object}{}", namespace_flag(ns));
-            findings.push(
-                Finding::new(Unprotected, "has the published password of an example", &arguments)
-                    .about(ns, object),
-            );
+            let message = example_password(world, ns, &object);
+            findings.push(Finding::new(Unprotected, message, &arguments).about(ns, object));
         }
     }
     for meta in world
@@ -161,6 +160,23 @@ fn access(world: &World) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Describes a Secret with an example's password, which an edit alone may not change in the database.
+fn example_password(world: &World, ns: &str, secret: &str) -> String {
+    let mut message = "has the published password of an example".to_owned();
+    for workload in Workload::in_namespace(world, ns) {
+        if let Some(passwords) = InitialPasswords::find(world, workload, |object| object == secret) {
+            message += &format!(
+                "; {}, so after the edit run `{}` as `stead why {}{}` shows",
+                passwords.message(),
+                passwords.statements(),
+                workload.reference().argument(),
+                namespace_flag(ns)
+            );
+        }
+    }
+    message
 }
 
 /// Names the ports of a Service that are open to everyone.

@@ -20,6 +20,8 @@ use storage_plan::backup::coverage::Catalog;
 use storage_plan::protection::{OtherData, is_candidate};
 use storage_plan::restore::REHEARSAL_LABEL;
 
+use crate::stock::Unreplicated;
+use crate::stock::password::InitialPasswords;
 use crate::warnings::{self, AlertName};
 use crate::{Cause, Chain, namespace_flag, survey};
 
@@ -118,6 +120,25 @@ pub fn evaluate(world: &World, events: &[Event], namespace: Option<&str>, now: T
     let coverage = coverage.chain(others.iter().map(|data| data.coverage(&catalog)));
     let backed_up = coverage.filter(|coverage| coverage.backup().is_some()).count();
     Status { workloads_with_data: with_data.len() + others.len(), backed_up, findings }
+}
+
+/// Returns the findings about stock servers that do not replicate, or that ignore a changed password.
+pub fn stock_servers(world: &World, namespace: Option<&str>) -> Vec<Finding> {
+    let is_selected = |own: &str| namespace.is_none_or(|wanted| wanted == own) && !is_rehearsal(world, own);
+    let mut findings = Vec::new();
+    for workload in Workload::all(world).filter(|workload| is_selected(workload.namespace())) {
+        let finding = |message| Finding::of_workload(Category::Unprotected, workload, message, "why");
+        if let Some(passwords) = InitialPasswords::changed(world, workload) {
+            findings
+                .push(finding(format!("may still have its old password, because {}", passwords.message())));
+        }
+        if let Some(found) = Unreplicated::find(world, workload)
+            && let Some((_, Some(command))) = found.replacement().first_step()
+        {
+            findings.push(Finding { command, ..finding(found.message()) });
+        }
+    }
+    findings
 }
 
 /// Returns the finding for a custom resource whose conditions report a failure.

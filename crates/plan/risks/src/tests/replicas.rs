@@ -106,6 +106,22 @@ fn replication_is_unknown_unless_declared() {
 }
 
 #[test]
+fn stock_servers_without_replication_share_no_data() {
+    let mut cluster = Cluster::new(SERVERS);
+    let containers = json!([{"name": "main", "image": "postgres:17"}]);
+    cluster.set("db", "abc", "plain", &json!({"spec": {"template": {"spec": {"containers": containers}}}}));
+    assert_eq!(cluster.risk("db", "node/a").data_loss.extent, Extent::Everything);
+    let notices =
+        |cluster: &Cluster| crate::survey(&cluster.0, crate::Scope::default(), super::NOW).unreplicated;
+    assert_eq!(
+        notices(&cluster)[0].advice.command.as_deref(),
+        Some("stead new postgres db-ha --import-from pod/db-0 --apply")
+    );
+    cluster.patch("StatefulSet", "db", &annotated(REPLICATION, "none"));
+    assert_eq!(notices(&cluster), []);
+}
+
+#[test]
 fn failover_needs_the_control_plane() {
     let recovery =
         |roles, nodes, replication| shop(roles, nodes, replication).risk("shop", "node/a").recovery.text;

@@ -5,6 +5,7 @@ pub(super) mod fetch;
 mod live;
 mod outdated;
 pub(super) mod snapshots;
+pub(super) mod stock;
 
 use explain::warnings::{self, ListedWarning};
 use explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
@@ -157,6 +158,7 @@ impl Why {
             text += &crashes.to_string();
             data["recentCrashes"] = json!(crashes.causes);
         }
+        stock::report(session, &world, kind, &mut text, &mut data);
         if kind.is_none_or(|kind| kind == "StatefulSet") {
             outdated::report(session, &world, None, &mut text, &mut data);
         }

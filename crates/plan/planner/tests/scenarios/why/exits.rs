@@ -49,6 +49,28 @@ fn a_version_mismatch_without_an_earlier_revision_asks_for_the_image() {
 }
 
 #[test]
+fn only_an_upgrade_of_a_stock_server_is_advised_to_create_a_database() {
+    let postgres = "The data directory was initialized by PostgreSQL version 14, which is not compatible";
+    for (image, output, expected) in [
+        ("postgres:17", postgres, Some("postgres web-ha --import-from sts/web --apply")),
+        ("postgres:13.2-alpine", postgres, None),
+        ("bitnami/postgresql:17", postgres, None),
+        ("mongo:7", "Wrong mongod version", Some("mongodb web-ha --apply")),
+    ] {
+        let mut sim = set_with("set replicas=1", |spec| spec["containers"][0]["image"] = image.into());
+        let end = json!({"exitCode": 1, "message": output});
+        set_container_status(&mut sim, "web-0", &json!({"state": {"terminated": end}}));
+        let cause = why(&sim, "pod/web-0");
+        assert!(cause.contains("requires migrating the data"), "{cause}");
+        assert_eq!(
+            cause.lines().find_map(|line| Some(line.split_once(": stead new ")?.1)),
+            expected,
+            "{cause}"
+        );
+    }
+}
+
+#[test]
 fn version_mismatches_are_recognised_in_the_messages_of_each_engine() {
     for (output, product) in [
         ("Cannot boot server version 80033 on data directory built by version 80402.", "MySQL"),
