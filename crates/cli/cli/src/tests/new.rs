@@ -333,7 +333,16 @@ async fn members_are_removed_only_while_the_others_are_ready() {
     let shrink = format!("{new} {APPLY} --replicas 1");
     stead.ok("run shop-0 --image a").await;
     assert_fails(&stead, &shrink, "--replicas 1 is unsafe while pod/shop-0 is not Ready").await;
-    assert_fails(&stead, &format!("{new} --replicas 1"), "--replicas 1 is unsafe").await;
+    for ordinal in [1, 2] {
+        assert_fails(&stead, &format!("{new} --replicas 1"), "--replicas 1 is unsafe").await;
+        let claim = format!(
+            "{{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: data-shop-{ordinal}}}, \
+             spec: {{accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 10Gi}}}}}}}}"
+        );
+        stead.ok(&format!("apply -f {}", stead.manifest("claim.yaml", &claim).display())).await;
+    }
+    // No member that leaves has a volume yet.
+    stead.ok(&format!("{new} --replicas 1")).await;
     stead.ok(r#"patch pod shop-0 --subresource status -p {"status":{"conditions":[{"type":"Ready","status":"True"}]}}"#).await;
     stead.ok("run shop-3 --image a").await;
     assert_fails(&stead, &shrink, "pod/shop-3 has not left").await;

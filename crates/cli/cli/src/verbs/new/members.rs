@@ -28,7 +28,16 @@ pub(super) async fn unsafe_scale_down(
         let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
         !pod.is_terminating() && conditions.any(|c| c["type"] == "Ready" && c["status"] == "True")
     };
-    let (pod, problem) = match (0..wanted).find(|ordinal| !find(*ordinal).is_some_and(is_ready)) {
+    let claims = session.resource("persistentvolumeclaims").await?.collection(Some(request.namespace));
+    let claims = items(session.api.get(&claims).await?);
+    let has_no_volume = |ordinal: u32| {
+        let own = format!("data-{}", name(ordinal));
+        claims.iter().any(|claim| claim.name() == own && claim["status"]["phase"] == "Pending")
+    };
+    // A member that restarts during a growth can wait for new ones that no node has room for.
+    let cancels_growth = (wanted..current).all(has_no_volume);
+    let unready = (0..wanted).find(|ordinal| !find(*ordinal).is_some_and(is_ready));
+    let (pod, problem) = match unready.filter(|_| !cancels_growth) {
         Some(ordinal) => (name(ordinal), "is not Ready, so it may lack the latest writes"),
         None if find(current).is_some() => (name(current), "has not left the database yet"),
         None => return Ok(None),
