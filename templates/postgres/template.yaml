@@ -20,6 +20,7 @@ fixes:
 - the members report whether they accept writes, so an outage raises an alert
 - a clone never writes to the original's archive in S3, also after its manifest is applied again
 - the server can have further databases and users
+- commits do not wait for the new replicas of a growing database
 secret-keys:
   AWS_ACCESS_KEY_ID: &all-keys
     create a Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and password, and keep them outside the
