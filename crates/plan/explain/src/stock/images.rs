@@ -180,7 +180,7 @@ pub(crate) static STOCK_IMAGES: [StockImage; 5] = [
         version_messages: &[
             "UPGRADE PROBLEM: ",
             "version of MongoDB is too recent",
-            // Not "Failed to start up WiredTiger under any compatibility version", which also follows permission errors.
+            // Not "Failed to start up WiredTiger under any compatibility version": permission errors cause that too.
             "WiredTiger file version: this build only supports",
             "Invalid featureCompatibilityVersion",
             "Wrong mongod version",

@@ -109,16 +109,14 @@ fn replication_is_unknown_unless_declared() {
 fn stock_servers_without_replication_share_no_data() {
     let mut cluster = Cluster::new(SERVERS);
     let containers = json!([{"name": "main", "image": "postgres:17"}]);
-    cluster.set("db", "abc", "plain", &json!({"spec": {"template": {"spec": {"containers": containers}}}}));
+    let mut stock = json!({"spec": {"template": {"spec": {"containers": containers}}}});
+    cluster.set("db", "abc", "plain", &stock);
+    stock["metadata"] = json!({"annotations": {REPLICATION: "none"}});
+    cluster.set("shards", "abc", "plain", &stock);
     assert_eq!(cluster.risk("db", "node/a").data_loss.extent, Extent::Everything);
-    let notices =
-        |cluster: &Cluster| crate::survey(&cluster.0, crate::Scope::default(), super::NOW).unreplicated;
-    assert_eq!(
-        notices(&cluster)[0].advice.command.as_deref(),
-        Some("stead new postgres db-ha --import-from pod/db-0 --apply")
-    );
-    cluster.patch("StatefulSet", "db", &annotated(REPLICATION, "none"));
-    assert_eq!(notices(&cluster), []);
+    let notices = crate::survey(&cluster.0, crate::Scope::default(), super::NOW).unreplicated;
+    let commands = Vec::from_iter(notices.iter().map(|notice| notice.advice.command.as_deref()));
+    assert_eq!(commands, [Some("stead new postgres db-ha --import-from pod/db-0 --apply")]);
 }
 
 #[test]
