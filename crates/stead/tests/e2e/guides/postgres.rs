@@ -166,9 +166,8 @@ impl Shop {
         let stead = &self.stead;
         let node = stead.field("pod/shop-0", ".spec.nodeName");
         let set_node = |command: &str| drop(stead.run(&format!("{command} {node}")));
-        self.under_writes("growing", || {
-            set_node("cordon");
-            stead.run("new postgres shop --replicas 3 --apply --wait=false");
+        let while_unschedulable = || {
+            stead.wait("jsonpath={.spec.replicas}=3", "sts/shop");
             // The primary reads the number of servers before it applies the Secret.
             let applied = || stead.run("logs shop-0 -c postgres").matches("applied the credentials").count();
             let before = applied();
@@ -176,9 +175,17 @@ impl Shop {
             until("the primary has seen the change", || applied() > before);
             assert!(!self.requires_replica());
             self.sql("insert into growing values (null); delete from growing where n is null");
-            set_node("uncordon");
-            stead.wait("jsonpath={.status.readyReplicas}=3", "sts/shop");
+            assert_eq!(stead.run("connect shop --read -- -Atc 'select pg_is_in_recovery()'").trim(), "f");
+        };
+        self.under_writes("growing", || {
+            set_node("cordon");
+            std::thread::scope(|scope| {
+                scope.spawn(|| stead.run("new postgres shop --replicas 3 --apply"));
+                while_unschedulable();
+                set_node("uncordon");
+            });
         });
+        assert_eq!(stead.field("svc/shop-read", ".spec.selector.role"), "replica");
         until("commits need a replica", || self.requires_replica());
         set_node("cordon");
         stead.run("delete pod shop-1 shop-2");

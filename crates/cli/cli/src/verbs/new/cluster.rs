@@ -170,6 +170,25 @@ pub(super) async fn apply(session: &Session, objects: &[ResolvedObject], is_new:
     Ok(())
 }
 
+/// Applies the changes of Services that a template holds back until its new members are ready.
+pub(super) async fn settle_services(
+    session: &Session,
+    catalog: &Catalog,
+    request: &Request<'_>,
+    applied: &Manifest,
+) -> Result<(), Error> {
+    let Some(replicas) = request.options.replicas else { return Ok(()) };
+    let existing = find_existing(session, request).await?;
+    // Another command may have changed the database meanwhile.
+    let Some(existing) = existing.filter(|existing| existing.replicas() == Some(replicas)) else {
+        return Ok(());
+    };
+    let recorded = Request { options: templates::Options::default(), ..*request };
+    let mut settled = catalog.render(&recorded, Some(&existing), super::new_password)?;
+    settled.objects.retain(|object| object["kind"] == "Service" && !applied.objects.contains(object));
+    apply(session, &resolve(session, request, &settled).await?, false).await
+}
+
 /// Removes the node ports that a Service was given earlier. An apply keeps them, and they would accept every client.
 async fn release_node_ports(session: &Session, service: &ResolvedObject) -> Result<(), Error> {
     let url = service.resource.url(&service.namespace, &service.name);

@@ -310,6 +310,7 @@ impl New {
         if is_addon {
             return session.println(format!("{} is ready", request.name));
         }
+        cluster::settle_services(session, catalog, request, manifest).await?;
         accounts::finish(session, request, manifest, self.timeout).await?;
         wait::print_results(session, request).await?;
         let connect = session.suggest(&format!("connect {}", request.name));
