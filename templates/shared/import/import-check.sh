@@ -102,10 +102,10 @@ check_accounts() {
       "$origin has accounts with two passwords" 'run ALTER USER … DISCARD OLD PASSWORD for each'
 }
 
-# Without SET PERSIST, nothing stops root on the source's own socket
+# Without SET PERSIST, nothing stops root on the source's own socket. A running event has the command Connect.
 check_local_clients() {
   can_persist || reject_rows "SELECT DISTINCT db FROM information_schema.processlist
-      WHERE user = 'root' AND host LIKE 'localhost%' AND db $user_schemas" \
+      WHERE user = 'root' AND host LIKE 'localhost%' AND command != 'Connect' AND db $user_schemas" \
     "root@localhost cannot be blocked, and is using databases of $origin" \
     'end these sessions, or give their application another account'
 }
