@@ -90,6 +90,11 @@ class Follower:
                                       f"where subname = '{subscription}'"):
                 self.target[database].run(f"alter subscription {subscription} connection {self.connection(database)}")
 
+    def senders(self) -> list[str]:
+        """Identifies the connections that consume the source's changes."""
+        return self.source.main.column("select concat_ws(' ', slot_name, active_pid) from pg_replication_slots "
+                                       f"where slot_name ~ '^{OWN}_' order by 1")
+
     def check(self) -> None:
         """Fails if the target can no longer become equal to the source."""
         before, now = self.target.state["fingerprints"], catalog.fingerprints(self.source)

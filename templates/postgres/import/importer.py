@@ -106,18 +106,22 @@ def complete_followed(source: Source, target: Target) -> float:
     follower = Follower(source, target)
     follower.check()
     follower.update_connections()
-    if not source.state.get("block") or "refresh_time" not in target.state:
+    if not source.state.get("block") or target.state.get("senders") != follower.senders():
         source.reopen()
         follower.catch_up(follower.databases)
+        senders = follower.senders()
         for database in follower.databases:
             compare(source, target, database, partial(follower.catch_up, [database]))
-        target.save(refresh_time=rest.refresh_views(source, target, follower.databases))
+        target.save(senders=senders, refresh_time=rest.refresh_views(source, target, follower.databases))
         while follower.catch_up(follower.databases) > SHORT:
             say("waiting until the copy is less than a second behind the source")
         follower.check()
     since = block(source)
     follower.check()
     follower.catch_up(follower.databases, LAST_WRITES_TIMEOUT)
+    # A clone of the target has its subscriptions, and may have consumed changes between two connections
+    if target.state["senders"] != follower.senders():
+        raise Retry("replication has reconnected, so the tables are compared again")
     target.copy_roles(source)
     for database in follower.databases:
         rest.copy_unpublished(source, target, database)
