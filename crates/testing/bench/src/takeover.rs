@@ -48,8 +48,12 @@ async fn start_pair(paths: &BenchPaths, hosts: &Hosts, files: u64) -> Result<[Da
     let mut first = prepare(0)?;
     let mut second = prepare(1)?;
     first.launch(&["up", "--listen", &hosts[0].endpoint(6443), "--links", "routes"], &[]).await?;
+    first.apply(&serde_json::json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "copied"},
+        "provisioner": "stead.dev/local", "parameters": {"standbyCopies": "1"},
+    }))?;
     let mut set = database_set("busybox", &["sleep", "infinity"]);
-    set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] = "standby".into();
+    set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] = "copied".into();
     set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = "4Gi".into();
     first.apply(&set)?;
     first.run_cli(&["wait", "--for=condition=Available", "sts/db"])?;
