@@ -179,7 +179,7 @@ kind: ConfigMap
 metadata:
   name: mariadb-scripts
   labels:
-    stead.dev/checksum: sha-4b4c6ef251d1
+    stead.dev/checksum: sha-a82edc99477a
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
@@ -307,6 +307,7 @@ data:
     declare -A secret
     source /scripts/credentials.sh
     source /scripts/session.sh
+    source /scripts/accounts.sh
 
     # Statements go through stdin, which keeps passwords out of the process list
     sql() { mariadb --default-character-set=utf8mb4 --binary-mode -NB "${@:2}" <<< "SET sql_mode = ''; $1"; }
@@ -343,9 +344,11 @@ data:
           # Pods of a manifest without route.sh have no token
           if [[ ! $applied && -d /var/run/secrets/kubernetes.io ]]; then bash /scripts/route.sh watch & fi
           applied=${secret[*]@Q}
+          reconcile_users
           touch /tmp/configured
           report 'applied the credentials'
         fi
+        [ "$applied" != "${secret[*]@Q}" ] || reconcile_users
         # This also reloads Galera's certificate
         if [ "$loaded" != "$certificate" ] && sql 'FLUSH LOCAL SSL'; then
           loaded=$certificate
@@ -395,6 +398,8 @@ data:
     # Galera aborts transactions that change one row on different members, so the Service for writes selects one member.
     # Two writers lose no data, and therefore need no fencing.
     set -uo pipefail
+    declare -A secret
+    declare -a users
     source /scripts/credentials.sh
     source /scripts/service.sh
     source /scripts/session.sh
@@ -412,13 +417,16 @@ data:
     }
 
     route() {
-      local ready previous=$writer
+      local ready user previous=$writer
       load_writer || return
       [ "$(< /scripts/writers)" = one ] || { set_writer ''; return; }
       # Pooled connections would otherwise keep writing here
       if [[ $previous == "$HOSTNAME" && $writer && $writer != "$HOSTNAME" && ! -e /tmp/stopping ]]; then
         read_secret
         check_secret && mariadb -e "KILL CONNECTION USER $(literal username)"
+        for user in "${users[@]}"; do
+          [[ ${secret[user.$user.access]-} != write* ]] || mariadb -e "KILL CONNECTION USER '$user'"
+        done
       fi
       ready=$(candidates) || return
       [[ $writer && $ready == *"$writer"* ]] && return
@@ -453,29 +461,200 @@ data:
       fi
       nap
     done
-  connect.sh: |
+  accounts.sh: |
     #!/bin/bash
-    # Usage: connect.sh app|admin HOST [CLIENT_ARGUMENTS]
+    # Applies the further users of the Secret to MySQL or MariaDB. Other scripts source this file, and define `sql`.
+    # The table mysql.stead_users tells these users from those that were created in another way.
+    declare -A secret
+    declare -a users
+    declare applied
+    reconciled_users='' attempted_users='' next_users_attempt=0
+
+    # Usage: recorded COLUMNS CONDITION. The table is created with the first user.
+    recorded() {
+      local count
+      count=$(sql "SELECT COUNT(*) FROM information_schema.tables
+        WHERE table_schema = 'mysql' AND table_name = 'stead_users'") || return
+      [ "$count" = 0 ] || sql "SELECT $1 FROM mysql.stead_users WHERE $2"
+    }
+
+    count_databases() {
+      sql "SELECT COUNT(*) FROM information_schema.schemata
+        WHERE CAST(schema_name AS BINARY) = IF(@@lower_case_table_names, LOWER('$1'), '$1')"
+    }
+
+    # Usage: find_obstacle USER read|write DATABASE. Prints the reason why the user cannot be added, if there is one.
+    find_obstacle() {
+      local LC_ALL=C accounts access databases
+      if [[ ! "$1 $2 $3" =~ ^[a-z][-_a-z0-9]{0,31}\ (read|write)\ [-_[:alnum:]]{1,64}$ ||
+        ${3,,} =~ ^(mysql|sys|(information|performance)_schema)$ ]]; then
+        echo "the key user.$1.access of the Secret is invalid: remove the user with --remove-user"
+        return
+      fi
+      # In this order, because another member may be adding the user
+      accounts=$(sql "SELECT COUNT(*) FROM mysql.user WHERE user = '$1'") && access=$(recorded access "name = '$1'") &&
+        databases=$(count_databases "$3") || return
+      if [[ $accounts != 0 && ! $access ]]; then
+        echo "the user $1 exists already, and keeps its password and rights: choose another name with --user"
+      elif [[ $access && $access != "$2 $3" ]]; then
+        echo "the user $1 was created with ${access/ / access to }, which cannot change: choose another name with --user"
+      elif [[ $2 == read && $databases == 0 ]]; then
+        echo "the database $3 does not exist: check the name, or first add it with only --database"
+      fi
+    }
+
+    # The account is unlocked last, so a user that can log in has all its rights
+    add_user() {
+      local access database obstacle databases identity privileges='SELECT, SHOW VIEW'
+      read -r access database <<< "${secret[user.$1.access]-}"
+      obstacle=$(find_obstacle "$1" "$access" "$database") || return
+      if [ "$obstacle" ]; then
+        [ "$attempted_users" = "$applied" ] || echo "cannot apply $1: $obstacle"
+        return 1
+      fi
+      [ "$access" = read ] || privileges=ALL
+      identity="BY $(literal "user.$1.password")"
+      ! is_mariadb || identity="VIA $(method "user.$1.password")" || return
+      databases=$(count_databases "$database") || return
+      [ "$databases" != 0 ] || sql "CREATE DATABASE IF NOT EXISTS \`$database\`" || return
+      sql "CREATE TABLE IF NOT EXISTS mysql.stead_users
+          (name VARCHAR(32) PRIMARY KEY, access VARCHAR(70) NOT NULL, is_active BOOL NOT NULL) ENGINE = InnoDB;
+        INSERT INTO mysql.stead_users VALUES ('$1', '$access $database', TRUE) ON DUPLICATE KEY UPDATE is_active = TRUE;
+        CREATE USER IF NOT EXISTS '$1' ACCOUNT LOCK;
+        GRANT $privileges ON \`${database//_/\\_}\`.* TO '$1';
+        ALTER USER '$1' IDENTIFIED $identity ACCOUNT UNLOCK"
+    }
+
+    # Prints the condition for the users that the Secret lacks. A restored copy has those of its original.
+    is_unwanted() { echo "name NOT IN ($(printf "'%s', " "${users[@]}")'')"; }
+
+    # Locks instead of dropping, because views, triggers and routines stop working without their definer
+    lock_removed_users() {
+      local statements
+      statements=$(recorded "CONCAT('ALTER USER IF EXISTS ', QUOTE(name), ' ACCOUNT LOCK;')" "$(is_unwanted)") || return
+      [ -z "$statements" ] || sql "$statements UPDATE mysql.stead_users SET is_active = FALSE WHERE $(is_unwanted); COMMIT"
+    }
+
+    # Fails while this server has not received the lock of a removed user
+    end_removed_sessions() {
+      local unlocked locked statements=''
+      unlocked=$(recorded name "is_active AND $(is_unwanted)") && locked=$(recorded 'QUOTE(name)' 'NOT is_active') || return
+      [ -z "$locked" ] || statements=$(sql "SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist
+        WHERE user IN (${locked//$'\n'/,})") || return
+      [ -z "$statements" ] || sql "$statements" || return
+      [ -z "$unlocked" ]
+    }
+
+    apply_users() {
+      local user access result=0
+      lock_removed_users || result=1
+      for access in write read; do  # A reader needs the database that a writer creates
+        for user in "${users[@]}"; do
+          [[ ${secret[user.$user.access]-} != "$access "* ]] || add_user "$user" || result=1
+        done
+      done
+      return $result
+    }
+
+    # Always succeeds: a user that cannot be applied is retried, and does not keep the server from serving the others.
+    # Only a server that has applied the rest of this Secret changes the users.
+    reconcile_users() {
+      local state="${secret[*]@Q}" result=0
+      [ "$applied" = "$state" ] || state="following $state"
+      [ "$reconciled_users" != "$state" ] || return 0
+      [ "$attempted_users" != "$state" ] || ((SECONDS >= next_users_attempt)) || return 0
+      [ "$applied" != "$state" ] || apply_users || result=1
+      end_removed_sessions || result=1
+      attempted_users=$state next_users_attempt=$((SECONDS + 5)) reconciled_users=''
+      [ $result != 0 ] || reconciled_users=$state
+    }
+  account-command.sh: |
+    #!/bin/bash
+    # Runs one step of `stead new --user` and its related flags, through the Service for writes. See templates/README.md.
     declare -A secret
     source /scripts/credentials.sh
-    user=${secret[username]} key=password
-    [ "$1" = app ] || user=root key=admin-password
+    source /scripts/accounts.sh
+    service=${HOSTNAME%-*}
+
+    refuse() { echo "$1"; exit 78; }
+    retry() { echo "${1:-Waiting for the primary...}"; exit 75; }
+
+    # Usage: run ROLE STATEMENTS
+    run() { bash /scripts/connect.sh "$1" "$service" --connect-timeout=5 -NB <<< "$2"; }
+    sql() { run admin "SET sql_mode = ''; $1" 2> /dev/null; }
+
+    check_user() {
+      local obstacle
+      obstacle=$(find_obstacle "$@") || retry
+      [ -z "$obstacle" ] || refuse "$obstacle"
+    }
+
+    await_user() {
+      check_user "$@"
+      [ "${secret[user.$1.password]}" ] && run "user:$1" 'DO 1' 2> /dev/null && return
+      retry "Waiting for the primary to add the user $1; its log reports any error..."
+    }
+
+    await_removal() {
+      local active
+      active=$(recorded name "is_active AND name = '$1'") || retry
+      [ -z "$active" ] || retry "Waiting for the primary to remove the user $1..."
+    }
+
+    check_drop() {
+      local count
+      count=$(count_databases "$1") || retry
+      [ "$count" != 0 ] || refuse "$service has no database $1: check the name"
+    }
+
+    drop() {
+      local error
+      error=$(run admin "SET lock_wait_timeout = 30; DROP DATABASE IF EXISTS \`$1\`" 2>&1) && return
+      error=$(grep -m 1 '^ERROR' <<< "$error")
+      # Only the errors of the statement name its line, and those from 2000 on come from the client
+      [[ $error == 'ERROR '[13]*' at line '* ]] || retry
+      refuse "cannot delete the database $1: ${error#*: }; remove the cause, and run this command again"
+    }
+
+    case $1 in
+      check-user) check_user "${@:2}" ;;
+      await-user) await_user "${@:2}" ;;
+      await-removal) await_removal "$2" ;;
+      check-drop) check_drop "$2" ;;
+      drop) drop "$2" ;;
+    esac
+  connect.sh: |
+    #!/bin/bash
+    # Usage: connect.sh app|admin|user:NAME HOST [CLIENT_ARGUMENTS]
+    declare -A secret
+    source /scripts/credentials.sh
+    database=${secret[database]}
+    case $1 in
+      admin) user=root key=admin-password ;;
+      user:*) user=${1#*:} key=user.${1#*:}.password database=${secret[user.${1#*:}.access]#* } ;;
+      *) user=${secret[username]} key=password ;;
+    esac
     client=(mysql --ssl-mode=VERIFY_IDENTITY)
     ! is_mariadb || client=(mariadb --ssl-verify-server-cert)
     MYSQL_PWD=${secret[$key]} MYSQL_HISTFILE=/dev/null exec "${client[@]}" --ssl-ca=/tls/ca.crt --host="$2" --user="$user" \
-      --database="${secret[database]}" --default-character-set=utf8mb4 "${@:3}"
+      --database="$database" --default-character-set=utf8mb4 "${@:3}"
   credentials.sh: |
     #!/bin/bash
     # Reads the mounted Secret of MySQL or MariaDB. Other scripts source this file.
     declare -A secret
+    declare -a users  # The further users that have not been removed
 
     is_mariadb() { hash mariadb 2> /dev/null; }
 
     read_secret() {
-      local key
-      for key in username database password previous-password admin-password replication-password revoked-username; do
-        secret[$key]=''
-        [ ! -e "/credentials/$key" ] || IFS='' read -rd '' "secret[$key]" < "/credentials/$key" || true
+      local file key value
+      secret=() users=()
+      for file in /credentials/{username,database,password,{previous,admin,replication}-password,revoked-username} \
+        /credentials/..data/user.*.{access,password}; do  # The links to new keys appear later
+        key=${file##*/} value=''
+        [ ! -e "$file" ] || IFS='' read -rd '' value < "$file" || true
+        secret[$key]=$value
+        [[ ! $value || ! $key =~ ^user\.([-_a-z0-9]+)\.password$ ]] || users+=("${BASH_REMATCH[1]}")
       done
     }
 
@@ -594,6 +773,1139 @@ data:
       "${@:2}" --unbuffered --skip-reconnect <> "$base.in" 1<> "$base.out" 2> /dev/null &
       echo "$! $1" > "$base"
     }
+  import.sh: |
+    #!/bin/bash
+    # Usage: import.sh check|vacant|start|finish|cancel. Imports a running MySQL or MariaDB server.
+    # `start` copies everything while the source is in use. `finish` closes the source, copies the tables that differ by
+    # then, and opens the target once none does. The source's table stead_import.import decides which of the two may open.
+    set -euo pipefail
+    shopt -s inherit_errexit extglob
+    phase=$1
+    declare -A input
+    declare stage source_stage origin
+    while IFS='' read -rd '' entry; do input[${entry%%=*}]=${entry#*=}; done
+    exec < /dev/null 3>&1
+
+    progress() { echo "$*" >&3; }
+    report_error() { echo "stead.dev/error: $*" >&3; }
+    refuse() { report_error "$*" && exit 78; }
+    retry() { progress "$*" && exit 75; }
+
+    source /scripts/credentials.sh
+    for part in clients accounts schema rows source check settings target; do
+      # shellcheck source=/dev/null
+      source "/scripts/import-$part.sh"
+    done
+
+    check() {
+      connect_source
+      check_version
+      load_source_stage
+      [ "$source_stage" != retired ] || refuse_retired
+      check_role
+      check_writable
+      check_tables
+      check_accounts "$(expected_plugins)"
+      check_local_clients
+      check_space
+      adopt_settings
+      stop_at_problems
+      dump_schema > /dev/null
+      adopt_credentials
+      check_tls
+      echo "stead.dev/effect: $origin: gets an account and a database named stead_import; it keeps serving its clients"
+    }
+
+    vacant() {
+      connect_source
+      check_vacant
+    }
+
+    # Copies all that is not rows, and removes what would react to rows
+    copy_definitions() {
+      copy_accounts
+      copy_schema
+      copy_grants
+      close_target
+      drop_triggers_and_events
+    }
+
+    copy_everything() {
+      copy_definitions
+      compare_tables
+      copy_different_tables
+      copy_triggers_and_events
+    }
+
+    start() {
+      load_stage
+      [ "$stage" != opened ] || refuse "the import is being finished: run ${input[COMMAND]} --finish-import"
+      connect_source
+      lock_source
+      load_source_stage
+      if [[ $stage == '' || $stage == new ]]; then
+        [ "$source_stage" != retired ] || refuse_retired
+        [ "$stage" ] || is_unchanged=true
+        check_vacant
+        check_again
+        is_unchanged=false
+        prepare_target
+        close_target
+        prepare_source
+        record stage copying
+      else
+        require_own_source
+        [ "$source_stage" = open ] || refuse "the import is being finished: run ${input[COMMAND]} --finish-import"
+        check_again
+      fi
+      copy_everything
+      record stage copied
+      progress "copied $origin, which is still in use. Its later writes are copied by --finish-import, which stops the" \
+        'application while it compares all tables and copies those that have changed'
+    }
+
+    # Ends with equal tables on both sides, while the source is closed
+    synchronize() {
+      local round
+      for round in 1 2 3; do
+        close_source
+        check_again
+        copy_definitions
+        compare_tables
+        [ -s different ] || return 0
+        ((round == 3)) || copy_different_tables
+      done
+      refuse "these tables still differ after two copies: $(summarize "$(cut -f 2 different)"); stop the clients that" \
+        "write through the socket of $origin, and run the command again"
+    }
+
+    hand_over() {
+      local transactions opening
+      if [ "$source_stage" = open ]; then
+        check_again
+        # A changed schema means a full copy, which need not stop the application
+        if [ "$(schema_checksum)" != "$(recorded schema)" ]; then copy_everything; fi
+      fi
+      record stage finishing
+      [ "$source_stage" = handed-over ] || must_reopen=true
+      synchronize
+      transactions=$(source_sql 'XA RECOVER')
+      [ -z "$transactions" ] || refuse "$origin has prepared XA transactions: commit them or roll them back"
+      progress 'all tables are equal'
+      copy_counters
+      copy_triggers_and_events
+      opening=$({ unlock_accounts; enable_events; } | base64 -w 0)
+      record opening "$opening"
+      retire_source
+      must_reopen=false
+      record stage opened
+    }
+
+    finish() {
+      load_stage
+      if [ "$stage" != opened ]; then
+        connect_source
+        lock_source
+        load_stage
+        load_source_stage
+        if [[ $stage == copied || $stage == finishing ]]; then
+          require_own_source
+          hand_over
+        elif [[ $stage == new || $stage == copying || $source_stage != handed-over ]]; then
+          refuse 'the first copy is incomplete: run the command with --import-from again'
+        fi
+      fi
+      if [ "$stage" ]; then
+        recorded opening | base64 -d | target_client --comments
+        open_target
+      fi
+      progress "${input[NAME]} is open, and $origin rejects its clients from now on"
+      progress "point the application at the host ${input[NAME]}.${input[NAMESPACE]}.svc, port 3306. Its account and its" \
+        "password are unchanged; root has the admin-password of the Secret ${input[NAME]}-credentials"
+    }
+
+    cancel() {
+      local opened="${input[NAME]} may already have writes that $origin lacks: run ${input[COMMAND]} --finish-import"
+      load_stage
+      [ "$stage" != opened ] || refuse "$opened"
+      if can_log_in; then
+        connect_source
+        lock_source
+        load_source_stage
+        [ "$source_stage" != handed-over ] || refuse "$opened"
+        release_source
+      elif [ "$stage" = finishing ]; then
+        refuse "cannot log in to $origin, which may be closed to its clients: start it, and run the command again"
+      elif [ "$stage" ]; then
+        progress "cannot log in to $origin: if it still exists, drop its account and its database stead_import"
+      fi
+      [ -z "$stage" ] || empty_target
+      open_target
+    }
+
+    # Usage: is_transient STATUS. Succeeds after a signal, a lost connection, a change of the primary or a conflict.
+    is_transient() {
+      local connection='200[2356]|2013|2026|1040|1053|1317|1927' role='1047|1290|1836'
+      local conflict='1205|1213|1412|3101'
+      grep -qE "(ERROR |error: |\()($connection|$role|$conflict)\b" errors || { (($1 > 128)) && ! grep -q ERROR errors; }
+    }
+
+    explain() {
+      case $1 in
+        'ERROR '@(1045|1130|1698|3118|4151)*)
+          report_error "cannot log in ($1): set STEAD_IMPORT_PASSWORD to the password of ${input[SOURCE_USER]:-root}," \
+            'or give a URL with an administrator that can log in over the network' ;;
+        'ERROR 200'[235]*)
+          report_error "cannot connect ($1): check that the server runs, and that no NetworkPolicy or firewall blocks" \
+            "the pods of ${input[NAME]}" ;;
+        *) report_error "$1" ;;
+      esac
+    }
+
+    # Turns the failure of a client into a retry or a refusal. After a refusal, the application gets the source back.
+    on_exit() {
+      local status=$1 error
+      set +e
+      if [[ $status != @(0|75|78) ]]; then
+        error=$(grep -E -m 1 '^(ERROR|[a-z-]+dump:)' errors || tail -n 1 errors)
+        if [[ $phase != @(check|vacant) ]] && is_transient "$status"; then
+          progress "trying again after ${error:-a signal}"
+          status=75
+        else
+          explain "${error:0:500}"
+          status=78
+        fi
+      fi
+      if [ "$status" = 78 ] && $must_reopen; then
+        (set -e; reopen_source; record stage copied)
+        # A condition would disable `set -e` in the subshell
+        # shellcheck disable=SC2181
+        if (($? == 0)); then progress "$origin accepts its clients again"; else status=75; fi
+      fi
+      if [ "$status" = 78 ] && $is_unchanged; then status=77; fi
+      rm -rf "$work"
+      exit "$status"
+    }
+
+    must_reopen=false is_unchanged=false
+    work=$(mktemp -d)
+    cd "$work"
+    exec 2> errors
+    trap 'on_exit $?' EXIT
+    case $phase in
+      check | vacant | start | finish | cancel) "$phase" ;;
+      *) refuse "unknown phase $phase" ;;
+    esac
+  import-accounts.sh: |
+    #!/bin/bash
+    # Copies accounts and roles, with their passwords and grants. import.sh sources this file.
+    declare -A secret
+    declare account source_version
+
+    # The target has its own accounts for the server, its image and the administrator
+    is_maintenance="(user IN ('mysql', 'healthcheck', 'debian-sys-maint') AND host IN ('localhost', '127.0.0.1', '::1'))"
+    is_copied="user NOT IN ('root', 'mysql.sys', 'mysql.session', 'mysql.infoschema', 'mariadb.sys', 'stead_import')
+      AND NOT $is_maintenance"
+
+    # Usage: list_accounts CONDITION. Prints the source's accounts. MySQL's roles are accounts too, and come first.
+    list_accounts() {
+      local query="SELECT $account FROM mysql.user WHERE $is_copied AND $1"
+      if is_mariadb; then
+        query+=" AND is_role = 'N'"
+      elif ((source_version >= 800)); then
+        query+=' ORDER BY (user, host) IN (SELECT user, host FROM mysql.default_roles)'
+      fi
+      source_sql "$query"
+    }
+
+    list_roles() { ! is_mariadb || source_sql "SELECT QUOTE(user) FROM mysql.user WHERE is_role = 'Y' AND $1"; }
+
+    # The Secret defines the password of this account, so only its grants are copied
+    is_application() { echo "(user = $(literal username) AND host = '%')"; }
+
+    # Usage: show_accounts ACCOUNTS. Prints the statements that create them. MySQL's hashes have arbitrary bytes.
+    show_accounts() {
+      { echo '/*!80017 SET print_identified_with_as_hex = ON */;' && for_each 'SHOW CREATE USER' '' "$1"; } |
+        source_sql | sed 's/$/;/'
+    }
+
+    drop_accounts() {
+      local accounts roles user
+      accounts=$(recorded accounts)
+      roles=$(recorded roles)
+      user=$(literal username)
+      {
+        for_each 'DROP USER IF EXISTS' '' "$(grep -vxF "$user@'%'" <<< "$accounts")"
+        for_each 'DROP ROLE IF EXISTS' '' "$roles"
+        echo "REVOKE ALL PRIVILEGES, GRANT OPTION FROM $user; GRANT ALL ON \`${secret[database]//_/\\_}\`.* TO $user;"
+      } | target_client
+      ! is_mariadb || target_sql "SELECT 'REVOKE ALL PRIVILEGES, GRANT OPTION FROM PUBLIC;' FROM mysql.user
+        WHERE user = 'PUBLIC' AND is_role = 'Y'" | target_client
+    }
+
+    # Recreates the accounts, which stay locked until the target opens. Views need their definers, so this comes first.
+    copy_accounts() {
+      local accounts roles
+      accounts=$(list_accounts "NOT $(is_application)")
+      roles=$(list_roles "user != 'PUBLIC'")
+      drop_accounts
+      record accounts "$accounts"
+      record roles "$roles"
+      {
+        for_each 'DROP USER IF EXISTS' '' "$accounts"
+        for_each 'CREATE ROLE' '' "$roles"
+        show_accounts "$accounts"
+        for_each 'ALTER USER' ' ACCOUNT LOCK' "$accounts"
+      } | target_client
+    }
+
+    # Grants on tables and routines need those to exist, so this comes after the schema
+    copy_grants() {
+      local grantees method="[a-z0-9_]+( USING '[^']*')?"
+      grantees=$(list_accounts TRUE; list_roles TRUE)
+      # MariaDB repeats the passwords here. MySQL 8.4 has split the privilege SET_USER_ID.
+      for_each 'SHOW GRANTS FOR' '' "$grantees" | source_sql | LC_ALL=C sed -E "
+        s/ IDENTIFIED (BY PASSWORD '[^']*'|VIA $method( OR $method)*)//
+        s/^(GRANT [A-Z_,]*)SET_USER_ID/\1SET_ANY_DEFINER,ALLOW_NONEXISTENT_DEFINER/
+        s/$/;/" > grants.sql
+      target_client --force < grants.sql 2> grant-errors || grep -q ^ERROR grant-errors
+      # A source keeps the grants on tables (1146) and columns (1054) that were dropped
+      if grep ^ERROR grant-errors | grep -vE '^ERROR (1146|1054) ' >&2; then return 1; fi
+    }
+
+    # Prints the statements that unlock the copied accounts, except for those that were locked before the import
+    unlock_accounts() {
+      local accounts
+      accounts=$(list_accounts "NOT $(is_application) AND
+        BINARY CONCAT('ALTER USER IF EXISTS ', $account, ' ACCOUNT UNLOCK') IN (SELECT statement FROM stead_import.reopen)")
+      for_each 'ALTER USER' ' ACCOUNT UNLOCK' "$accounts"
+    }
+  import-check.sh: |
+    #!/bin/bash
+    # Finds the reasons to refuse a source, and changes nothing. import.sh sources this file.
+    declare -A input
+    declare user_schemas account has_host_name is_copied source_version source_release source_user client
+    origin=${input[SOURCE]} has_problems=false
+
+    problem() { has_problems=true && report_error "$*"; }
+    stop_at_problems() { ! $has_problems || exit 78; }
+
+    # Usage: reject_rows QUERY PROBLEM ADVICE
+    reject_rows() {
+      local rows
+      rows=$(source_sql "$1")
+      [ -z "$rows" ] || problem "$2 ($(summarize "$rows")): $3"
+    }
+
+    check_version() {
+      local engine=mysql oldest=507 oldest_text=5.7 target
+      [[ $source_release != *MariaDB* ]] || engine=mariadb oldest=1004 oldest_text=10.4
+      [ $engine = "$client" ] || refuse "$origin runs $engine $source_release, not $client: use stead new $engine"
+      target=$("${client}d" --version)
+      [[ $target =~ Ver\ ([0-9.]+) ]] && target=${BASH_REMATCH[1]}
+      ((source_version <= $(version_number "$target"))) ||
+        refuse "$origin runs $source_release, which is newer than $target: choose at least that version with --image"
+      ((source_version >= oldest)) || refuse "$origin runs $source_release: upgrade it to $oldest_text or later first"
+    }
+
+    # Writes that arrive by replication would pass the locked accounts
+    check_role() {
+      local is_allowed replica_status='SHOW SLAVE STATUS' channels clustered is_generated
+      is_allowed=$(source_sql "SELECT COUNT(*) FROM information_schema.user_privileges
+        WHERE REPLACE(grantee, '''', '') = CURRENT_USER() AND is_grantable = 'YES'
+          AND privilege_type IN ('SUPER', 'SELECT', 'CREATE USER', 'PROCESS', 'RELOAD', 'TRIGGER', 'EVENT')")
+      [ "$is_allowed" = 7 ] || refuse "the account $source_user of $origin cannot block the other accounts: use one that" \
+        'has ALL PRIVILEGES on *.* WITH GRANT OPTION, or import a dump'
+      if is_mariadb; then
+        replica_status='SHOW ALL SLAVES STATUS'
+      elif ((source_version > 800)); then
+        replica_status='SHOW REPLICA STATUS'
+      fi
+      channels=$(source_sql "$replica_status" --vertical --column-names)
+      [[ ! $channels =~ _Running:\ (Yes|Connecting) ]] || refuse "$origin is a replica: import its primary"
+      clustered=$(source_sql "SHOW GLOBAL VARIABLES WHERE variable_name = 'wsrep_on' AND value = 'ON'
+        OR variable_name = 'group_replication_group_name' AND value != ''")
+      [ -z "$clustered" ] || refuse "$origin is a member of a cluster, whose other members could write: import a dump"
+      # Its scripts would unlock the accounts again
+      is_generated=$(source_sql "SELECT COUNT(*) FROM mysql.user
+        WHERE user = 'root' AND plugin = 'auth_socket' AND authentication_string = 'mysql'")
+      [ "$is_generated" = 0 ] || refuse "$origin was created by stead new: copy it with --set restore-from=NAME"
+    }
+
+    check_tables() {
+      local tables="SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables
+        WHERE table_schema $user_schemas" sequences
+      local lacks_columns='(BINARY table_schema, BINARY table_name) NOT IN
+        (SELECT BINARY table_schema, BINARY table_name FROM information_schema.columns'
+      reject_rows "$tables AND table_type = 'BASE TABLE' AND engine != 'InnoDB'" \
+        "$origin has tables that cannot be replicated" 'run ALTER TABLE … ENGINE = InnoDB for each'
+      reject_rows "$tables AND table_type = 'SYSTEM VERSIONED'" \
+        "$origin has tables whose history the import cannot copy" 'drop their system versioning, or import a dump'
+      # MySQL marks such a view, and MariaDB lists no columns for it
+      reject_rows "$tables AND table_type = 'VIEW' AND (table_comment LIKE '%references invalid%' OR $lacks_columns))" \
+        "$origin has views that do not work" 'correct or drop them'
+      reject_rows "SELECT DISTINCT QUOTE(HEX(table_name)) FROM information_schema.columns
+          WHERE CONCAT(table_schema, table_name, column_name) RLIKE '[[:cntrl:]]'" \
+        "$origin has tables with control characters in a name, here in hexadecimal" 'rename them or their columns'
+      if is_mariadb || [ "${REPLICATION-}" = group ]; then
+        reject_rows "$tables AND table_type = 'BASE TABLE' AND $lacks_columns WHERE column_key = 'PRI')" \
+          "$origin has tables without a primary key, which replication needs" \
+          'add one to each, such as with ALTER TABLE … ADD row_id SERIAL PRIMARY KEY INVISIBLE'
+      fi
+      is_mariadb || return 0
+      sequences=$(source_sql "SELECT CONCAT('SELECT ', QUOTE(CONCAT(table_schema, '.', table_name)), ' FROM ',
+          $(qualified table_schema table_name), ' WHERE cache_size > 0 AND increment != 0;')
+        FROM information_schema.tables WHERE table_type = 'SEQUENCE'")
+      reject_rows "DO 1; $sequences" "$origin has sequences with a cache, which Galera rejects" \
+        'run ALTER SEQUENCE … NOCACHE for each'
+    }
+
+    # Usage: check_accounts PLUGINS. The argument is a pattern for the authentication plugins of the target.
+    check_accounts() {
+      local accounts="FROM mysql.user WHERE $is_copied"
+      reject_rows "SELECT CONCAT($account, ' uses ', plugin) $accounts
+          AND plugin != '' AND plugin NOT RLIKE $(string "^($1)\$")" \
+        "the target lacks authentication plugins of $origin" \
+        'change these accounts, or load the plugins with --setting plugin_load_add=LIBRARY'
+      reject_rows "SELECT $account $accounts AND $has_host_name" \
+        "$origin has accounts with a host name, which the target does not look up" "rename them, such as to NAME@'%'"
+      reject_rows "SELECT DISTINCT definer FROM (
+          SELECT definer FROM information_schema.views WHERE table_schema $user_schemas
+          UNION SELECT definer FROM information_schema.routines WHERE routine_schema $user_schemas
+          UNION SELECT definer FROM information_schema.triggers WHERE trigger_schema $user_schemas
+          UNION SELECT definer FROM information_schema.events) objects
+        WHERE SUBSTRING_INDEX(definer, '@', 1) IN ('root', 'debian-sys-maint', 'stead_import')
+          AND definer NOT IN ('root@%', 'root@localhost')" \
+        "$origin has views, routines, triggers or events whose definer is not copied" 'give them another definer'
+      is_mariadb && return
+      reject_rows "SELECT $account $accounts AND user = 'replication'" \
+        "$origin has accounts with a name that the target uses itself" 'run RENAME USER for each'
+      ((source_version < 800)) ||
+        reject_rows "SELECT $account $accounts AND user_attributes->'\$.additional_password' IS NOT NULL" \
+          "$origin has accounts with two passwords" 'run ALTER USER … DISCARD OLD PASSWORD for each'
+    }
+
+    # Without SET PERSIST, nothing stops root on the source's own socket. A running event has the command Connect.
+    check_local_clients() {
+      can_persist || reject_rows "SELECT DISTINCT db FROM information_schema.processlist
+          WHERE user = 'root' AND host LIKE 'localhost%' AND command != 'Connect' AND db $user_schemas" \
+        "root@localhost cannot be blocked, and is using databases of $origin" \
+        'end these sessions, or give their application another account'
+    }
+
+    check_space() {
+      local size needed
+      size=$(source_sql "SELECT IFNULL(SUM(data_length + index_length), 0) FROM information_schema.tables
+        WHERE table_schema $user_schemas")
+      # MySQL's binary log can use half of the volume. The servers' own files need about 400Mi.
+      if is_mariadb; then needed=$((size * 5 / 4)); else needed=$((size * 2)); fi
+      needed=$((needed + (400 << 20)))
+      ((needed <= input[SIZE_BYTES])) || problem "$origin has $((size >> 20))Mi of tables, which do not fit into" \
+        "$((input[SIZE_BYTES] >> 20))Mi with the server's logs: use --size $(((needed >> 30) + 1))Gi or more"
+    }
+
+    check_tls() {
+      local clients evidence=''
+      [[ ${input[PARAMETER_plaintext]-} != true && -z ${input[GIVEN_plaintext]-} ]] || return 0
+      clients=$(source_sql "SELECT DISTINCT CONCAT(processlist_user, '@', processlist_host) FROM performance_schema.threads
+        WHERE connection_type = 'TCP/IP' AND processlist_host NOT IN ('localhost', '127.0.0.1', '::1')
+          AND processlist_id != CONNECTION_ID() AND processlist_user != 'stead_import'
+          AND processlist_command NOT LIKE 'Binlog Dump%'")
+      if [ "$clients" ]; then
+        evidence="has clients without TLS ($(summarize "$clients"))"
+      elif [[ $(source_sql "SHOW GLOBAL VARIABLES LIKE 'have_ssl'") == *@(DISABLED|NO) ]]; then
+        evidence='does not offer TLS, so its clients do not use it'
+      fi
+      [ "$evidence" ] || return 0
+      echo "stead.dev/hazard: $origin $evidence, and the new database would reject them"
+      echo 'stead.dev/choice: --set plaintext=true # accepts clients without TLS from within the cluster'
+      echo 'stead.dev/choice: --set plaintext=false # requires TLS, which you enable in the clients when you switch them'
+    }
+
+    # The checks that `finish` repeats, with the plugins that the target really has
+    check_again() {
+      local plugins
+      plugins=$(target_sql "SELECT GROUP_CONCAT(plugin_name SEPARATOR '|') FROM information_schema.plugins
+        WHERE plugin_type = 'AUTHENTICATION' AND plugin_status = 'ACTIVE'")
+      check_role
+      check_tables
+      check_accounts "$plugins"
+      check_local_clients
+      check_space
+      stop_at_problems
+    }
+  import-clients.sh: |
+    #!/bin/bash
+    # Runs SQL on both servers, and builds it from names. import.sh sources this file.
+    declare -A input
+
+    # Parts of queries, for the other files
+    # shellcheck disable=SC2034
+    user_schemas="NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'stead_import')" \
+      account="CONCAT(QUOTE(user), '@', QUOTE(host))" \
+      has_host_name="(host RLIKE '[a-zA-Z]' AND host != 'localhost' AND host NOT LIKE '%:%')"
+
+    # These print SQL expressions that quote the names in columns
+    quoted() { echo "CONCAT('\`', REPLACE($1, '\`', '\`\`'), '\`')"; }
+    qualified() { echo "CONCAT($(quoted "$1"), '.', $(quoted "$2"))"; }
+
+    # Prints text as an SQL string
+    string() {
+      local text=${1//\\/\\\\}
+      echo "'${text//\'/\'\'}'"
+    }
+
+    # Usage: for_each PREFIX SUFFIX LINES. Prints a statement for each line.
+    for_each() {
+      local line
+      while IFS='' read -r line; do [ -z "$line" ] || echo "$1 $line$2;"; done <<< "$3"
+    }
+
+    client=mysql
+    ! is_mariadb || client=mariadb
+    # Sessions ignore the servers' custom defaults. A binary collation can be compared with any other.
+    client_options=(--binary-mode --raw --batch --skip-column-names --skip-reconnect --connect-timeout=10
+      --init-command="SET NAMES utf8mb4 COLLATE utf8mb4_bin, sql_mode = '', time_zone = '+00:00', autocommit = ON,
+        sql_select_limit = 18446744073709551615, sql_big_selects = ON, sql_safe_updates = OFF,
+        net_read_timeout = 3600, net_write_timeout = 3600, wait_timeout = 86400 /*M! , max_statement_time = 0 */
+        /*!50708 , max_execution_time = 0 */ /*!80003 , information_schema_stats_expiry = 0 */")
+
+    source_user=${input[SOURCE_USER]:-root}
+    source_password=${input[SOURCE_PASSWORD]-${input[ENV_MARIADB_ROOT_PASSWORD]:-${input[ENV_MYSQL_ROOT_PASSWORD]-}}}
+    tls_options=()
+
+    # Sets `tls_options` from the URL. Without ssl-mode, TLS is used if the source offers it.
+    choose_tls() {
+      local bundle=/etc/ssl/certs/ca-certificates.crt query=${input[SOURCE_QUERY]:-ssl-mode=PREFERRED}
+      [ -e $bundle ] || bundle=/etc/pki/tls/certs/ca-bundle.crt
+      case $client:${query,,} in
+        mysql:ssl-mode=@(disabled|preferred|required)) tls_options=("--$query" --get-server-public-key) ;;
+        mysql:ssl-mode=verify_identity) tls_options=("--$query" --ssl-ca="$bundle") ;;
+        mariadb:ssl-mode=disabled) tls_options=(--skip-ssl) ;;
+        mariadb:ssl-mode=@(preferred|required)) tls_options=(--ssl --skip-ssl-verify-server-cert) ;;
+        mariadb:ssl-mode=verify_identity) tls_options=(--ssl-verify-server-cert --ssl-ca="$bundle") ;;
+        *) refuse "the URL's query must be ssl-mode=DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY" ;;
+      esac
+    }
+
+    # Usage: source_client PROGRAM [ARGUMENTS]
+    source_client() {
+      MYSQL_PWD=$source_password "$1" --no-defaults --protocol=tcp --user="$source_user" "${tls_options[@]}" \
+        --host="${input[SOURCE_ADDRESS]:-${input[SOURCE_HOST]}}" --port="${input[SOURCE_PORT]}" \
+        --default-character-set=utf8mb4 --max-allowed-packet=1G "${@:2}"
+    }
+
+    # Runs the statements in stdin, as the container's user
+    target_client() {
+      local user=root
+      ! is_mariadb || user=mysql
+      $client --user=$user --default-character-set=utf8mb4 --max-allowed-packet=1G "${client_options[@]}" "$@"
+    }
+
+    # Usage: source_sql [STATEMENTS [ARGUMENTS]]. Without statements, it runs those in stdin.
+    source_sql() { statements "${1-}" | source_client $client "${client_options[@]}" "${@:2}"; }
+    target_sql() { statements "${1-}" | target_client "${@:2}"; }
+    statements() { if [ "$1" ]; then echo "$1"; else cat; fi; }
+
+    # Usage: has_import_table source|target TABLE. Prints 1 or 0.
+    has_import_table() {
+      "$1_sql" "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'stead_import' AND table_name = '$2'"
+    }
+
+    # Usage: version_number TEXT. Prints 804 for 8.4.10, and 1011 for 10.11.18.
+    version_number() { [[ $1 =~ ([0-9]+)\.([0-9]+)\. ]] && echo $((BASH_REMATCH[1] * 100 + BASH_REMATCH[2])); }
+
+    # Usage: accepts USER PASSWORD [ARGUMENTS]
+    accepts() { source_user=$1 source_password=$2 source_sql 'DO 1' "${@:3}" 2> /dev/null; }
+
+    can_log_in() {
+      choose_tls
+      accepts stead_import "$source_password" || accepts "$source_user" "$source_password"
+    }
+
+    # Logs in as the import's own account if it exists, and sets `source_version` and `source_release`
+    connect_source() {
+      local cipher
+      choose_tls
+      if source_user=stead_import source_sql 'DO 1' 2> login; then
+        source_user=stead_import
+      elif grep -E '^ERROR (200[2356]|2013)' login >&2; then
+        return 1
+      fi
+      source_release=$(source_sql 'SELECT @@version')
+      # shellcheck disable=SC2034
+      source_version=$(version_number "$source_release")
+      # MariaDB's client falls back to plain text
+      cipher=$(source_sql "SHOW SESSION STATUS LIKE 'Ssl_cipher'" | cut -f 2)
+      [[ $cipher || ${input[SOURCE_QUERY]-} != *=@(required|REQUIRED) ]] ||
+        refuse "${input[SOURCE]} does not offer TLS: enable it there, or remove ssl-mode from the URL"
+    }
+
+    # The table stead_import.state of the target has the progress of the import
+    recorded() { target_sql "SELECT value FROM stead_import.state WHERE name = '$1'"; }
+    record() { target_sql "REPLACE INTO stead_import.state VALUES ('$1', $(string "$2"))"; }
+
+    # Prints the first of the given lines, separated by commas
+    summarize() {
+      local limit=10 lines text
+      mapfile -t lines <<< "$1"
+      printf -v text '%s, ' "${lines[@]:0:limit}"
+      if ((${#lines[@]} > limit)); then echo "${text}and $((${#lines[@]} - limit)) more"; else echo "${text%, }"; fi
+    }
+  import-rows.sh: |
+    #!/bin/bash
+    # Compares and copies the rows of tables. mysqldump is unsuitable, because it rounds FLOAT columns to six digits, and
+    # CHECKSUM TABLE depends on the server's version. import.sh sources this file.
+    declare user_schemas
+
+    # Prints a line for each table, with these fields: its name, its stored columns, a letter for each column's kind, the
+    # expressions that export the columns, and those that compare them in the source and in the target.
+    # The kinds are x for bytes, j for JSON, n for numbers and q for other values, which need quotes but no escapes.
+    describe_tables() {
+      local list='ORDER BY ordinal_position'
+      # JSON's text does not have all its types, so the source's side of the comparison is parsed again, like the copy
+      target_sql "SET group_concat_max_len = 1 << 24;
+        SELECT name, GROUP_CONCAT(col $list), GROUP_CONCAT(kind $list SEPARATOR ''),
+          GROUP_CONCAT(IF(kind IN ('x', 'j'), CONCAT('HEX(', value, ')'), value) $list),
+          GROUP_CONCAT(CONCAT('IFNULL(MD5(', IF(kind = 'j', CONCAT('CAST(', value, ' AS JSON)'), value), '), 0)') $list),
+          GROUP_CONCAT(CONCAT('IFNULL(MD5(', value, '), 0)') $list)
+        FROM (SELECT name, col, ordinal_position, kind,
+            CASE WHEN kind = 'j' THEN CONCAT('CAST(', col, ' AS CHAR)')
+              WHEN kind = 'n' THEN CONCAT('CAST(', col, ' AS UNSIGNED)')
+              WHEN data_type = 'float' THEN CONCAT(col, ' + 0e0')
+              WHEN kind = 'q' THEN CONCAT('CONCAT(', col, ')')
+              ELSE col END value
+          FROM (SELECT $(qualified table_schema table_name) name, $(quoted column_name) col, ordinal_position, data_type,
+              CASE WHEN data_type = 'json' THEN 'j'
+                WHEN data_type IN ('bit', 'enum', 'set') THEN 'n'
+                WHEN data_type RLIKE '^((tiny|small|medium|big)?int|decimal|float|double|year|date|(date)?time|timestamp)$'
+                  OR data_type IN ('uuid', 'inet4', 'inet6') THEN 'q'
+                ELSE 'x' END kind
+            FROM information_schema.columns
+            WHERE table_schema $user_schemas AND IFNULL(generation_expression, '') = ''
+              AND (BINARY table_schema, BINARY table_name) IN (SELECT BINARY table_schema, BINARY table_name
+                FROM information_schema.tables WHERE table_type = 'BASE TABLE')) kinds) expressions
+        GROUP BY BINARY name, name"
+    }
+
+    # Usage: checksums source|target. Prints the number of rows of each table, and a checksum that ignores their order.
+    checksums() {
+      local table source target
+      while IFS=$'\t' read -r table _ _ _ source target; do
+        [ "$1" = source ] || source=$target
+        echo "SELECT COUNT(*), SUM(CAST(CONV(LEFT(MD5(CONCAT_WS(',', $source)), 16), 16, 10) AS UNSIGNED)) FROM $table;"
+      done < tables | "$1_sql"
+    }
+
+    # Writes the lines of describe_tables for the tables that differ to different, after their number of rows
+    compare_tables() {
+      local target
+      describe_tables > tables
+      progress "comparing $(wc -l < tables) tables"
+      checksums target > target-checksums &
+      target=$!
+      checksums source > source-checksums
+      wait "$target"
+      paste source-checksums target-checksums tables |
+        awk -F '\t' '$1 "/" $2 != $3 "/" $4' | cut -f 1,5- > different
+    }
+
+    # Usage: format_rows KINDS. Turns exported rows into INSERT statements of about 1Mi, which suits the limits that Group
+    # Replication and Galera have for a transaction. The variable `insert` has the start of a statement.
+    format_rows() {
+      LC_ALL=C awk -F '\t' -v kinds="$1" -v quote="'" '
+        BEGIN {
+          start["x"] = "X" quote; start["j"] = "_utf8mb4 X" quote; start["q"] = quote
+          for (i = 1; i <= length(kinds); i++) {
+            before[i] = start[substr(kinds, i, 1)]
+            after[i] = before[i] == "" ? "" : quote
+          }
+        }
+        {
+          if (size && size + length($0) > 1000000) { print ";"; size = 0 }
+          printf "%s(", size ? ",\n" : ENVIRON["insert"]
+          for (i = 1; i <= length(kinds); i++) {
+            if (i > 1) printf ","
+            if ($i == "NULL") printf "NULL"; else printf "%s%s%s", before[i], $i, after[i]
+          }
+          printf ")"
+          size += length($0) + 4 * length(kinds)
+        }
+        END { if (size) print ";" }'
+    }
+
+    # Usage: lift_packet_limit source|target. Hexadecimal values have twice the size, and a session keeps the limit from the
+    # time of its login. Prints the statement with which the next session restores the limit for all later ones.
+    lift_packet_limit() {
+      "$1_sql" "SELECT CONCAT('SET GLOBAL max_allowed_packet = ', @@GLOBAL.max_allowed_packet, ';');
+        SET GLOBAL max_allowed_packet = 1 << 30"
+    }
+
+    # Usage: copy_table TABLE COLUMNS KINDS EXPRESSIONS
+    copy_table() {
+      local restore_source restore_target
+      restore_target=$(lift_packet_limit target)
+      {
+        echo "$restore_target
+          SET foreign_key_checks = OFF, sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'; TRUNCATE $1;"
+        restore_source=$(lift_packet_limit source)
+        source_sql "$restore_source SELECT $4 FROM $1" --quick | insert="INSERT INTO $1 ($2) VALUES " format_rows "$3"
+      } | target_client
+    }
+
+    copy_different_tables() {
+      local rows table columns kinds expressions count=0 total
+      total=$(wc -l < different)
+      while IFS=$'\t' read -r rows table columns kinds expressions _; do
+        count=$((count + 1))
+        progress "copying table $count of $total: ${table//\`/}, $rows rows"
+        copy_table "$table" "$columns" "$kinds" "$expressions"
+      done < different
+    }
+  import-schema.sh: |
+    #!/bin/bash
+    # Copies the definitions of databases, tables, views, routines, triggers and events. import.sh sources this file.
+    declare user_schemas source_version
+
+    list_databases() { source_sql "SELECT schema_name FROM information_schema.schemata WHERE schema_name $user_schemas"; }
+
+    # Usage: dump OPTIONS. Prints definitions of all the source's databases.
+    dump() {
+      local names databases program=(mysqldump --set-gtid-purged=OFF --column-statistics=0)
+      ! is_mariadb || program=(mariadb-dump)
+      names=$(list_databases)
+      [ "$names" ] || return 0
+      mapfile -t databases <<< "$names"
+      source_client "${program[@]}" --no-data --no-tablespaces --skip-lock-tables --skip-add-locks --skip-comments "$@" \
+        --databases -- "${databases[@]}" | modernize
+    }
+
+    # MySQL 5.7 omits its default collation from definitions, and has an SQL mode that later versions reject
+    modernize() {
+      if ((source_version >= 800)); then
+        cat
+      else
+        echo 'SET default_collation_for_utf8mb4 = utf8mb4_general_ci;'
+        LC_ALL=C sed -E '\|^/\*!50003 SET sql_mode|s/NO_AUTO_CREATE_USER,|,?NO_AUTO_CREATE_USER//'
+      fi
+    }
+
+    dump_schema() { dump --routines --skip-triggers; }
+
+    # Events are created disabled, because they must not run before the target opens
+    dump_triggers_and_events() {
+      dump --no-create-db --no-create-info --triggers --events |
+        LC_ALL=C sed -E '\|^/\*!50106 CREATE|s/( ON COMPLETION (NOT )?PRESERVE) ENABLE /\1 DISABLE /'
+    }
+
+    # Leaves the definitions in schema.sql. The checksum omits the counters.
+    schema_checksum() {
+      dump_schema > schema.sql
+      LC_ALL=C sed -E '/^\) ENGINE/s/ AUTO_INCREMENT=[0-9]+//; /^(DO|SELECT) SETVAL/d' schema.sql | md5sum
+    }
+
+    # Recreates the databases, unless their definitions are unchanged since the last copy
+    copy_schema() {
+      local checksum previous databases
+      checksum=$(schema_checksum)
+      previous=$(recorded schema)
+      [ "$previous" != "$checksum" ] || return 0
+      progress "copying the schema${previous:+ and all tables again, because the schema has changed}"
+      record schema ''
+      # Those of an earlier copy, and the empty ones that the source also has
+      databases=$({ recorded databases; list_databases; } | LC_ALL=C sort -u)
+      record databases "$databases"
+      drop_databases "$databases"
+      target_client --comments < schema.sql
+      compare_columns
+      record schema "$checksum"
+    }
+
+    drop_databases() {
+      local name statements='SET foreign_key_checks = OFF;'
+      while IFS='' read -r name; do
+        [ -z "$name" ] || statements+="DROP DATABASE IF EXISTS \`${name//\`/\`\`}\`;"
+      done <<< "$1"
+      target_sql "$statements"
+    }
+
+    # The comparison of rows would miss a column that is absent from the target, or that sorts differently there
+    compare_columns() {
+      local side missing
+      for side in source target; do
+        "${side}_sql" "SELECT CONCAT(table_schema, '.', table_name, '.', column_name),
+            REPLACE(IFNULL(collation_name, ''), 'utf8_', 'utf8mb3_')
+          FROM information_schema.columns WHERE table_schema $user_schemas AND (table_schema, table_name) IN
+            (SELECT table_schema, table_name FROM information_schema.tables WHERE table_type = 'BASE TABLE')" |
+          LC_ALL=C sort > "$side-columns"
+      done
+      missing=$(LC_ALL=C comm -23 source-columns target-columns | cut -f 1)
+      [ -z "$missing" ] ||
+        refuse "these columns are missing from the copy, or have another collation there: $(summarize "$missing")"
+    }
+
+    # Triggers would fire for the copied rows
+    drop_triggers_and_events() {
+      target_sql "SELECT CONCAT('DROP TRIGGER ', $(qualified trigger_schema trigger_name), ';')
+          FROM information_schema.triggers WHERE trigger_schema $user_schemas;
+        SELECT CONCAT('DROP EVENT ', $(qualified event_schema event_name), ';')
+          FROM information_schema.events WHERE event_schema $user_schemas" | target_client
+    }
+
+    copy_triggers_and_events() { dump_triggers_and_events | target_client --comments; }
+
+    # Prints the statements that replace the disabled events. ALTER EVENT would change their definer and their collation.
+    enable_events() {
+      local had_scheduler
+      had_scheduler=$(source_sql "SELECT COUNT(*) FROM stead_import.reopen WHERE statement LIKE 'SET % event_scheduler %'")
+      # MySQL's scheduler always runs in the target, so the events of a source without one stay disabled
+      if is_mariadb || [ "$had_scheduler" != 0 ]; then dump --no-create-db --no-create-info --skip-triggers --events; fi
+    }
+
+    # A counter can be ahead of the rows, and its values must not be used again
+    copy_counters() {
+      local side
+      for side in source target; do
+        "${side}_sql" "SELECT CONCAT('ALTER TABLE ', $(qualified table_schema table_name),
+            ' AUTO_INCREMENT = ', auto_increment, ';')
+          FROM information_schema.tables WHERE table_schema $user_schemas AND auto_increment > 1" |
+          LC_ALL=C sort > "$side-counters"
+      done
+      LC_ALL=C comm -23 source-counters target-counters | target_client
+      is_mariadb || return 0
+      source_sql "SELECT CONCAT('SELECT CONCAT(', QUOTE(CONCAT('DO SETVAL(', name, ', ')),
+          ', next_not_cached_value, '', 0, '', cycle_count, '');'') FROM ', name, ';')
+        FROM (SELECT $(qualified table_schema table_name) name FROM information_schema.tables
+          WHERE table_schema $user_schemas AND table_type = 'SEQUENCE') sequences" | source_sql | target_client
+    }
+  import-settings.sh: |
+    #!/bin/bash
+    # Chooses the settings and the credentials with which the target behaves like the source. import.sh sources this file.
+    declare -A input
+    declare origin is_copied source_password
+
+    # Usage: setting KEY. Prints the user's value, in whichever spelling.
+    setting() { echo "${input[SETTING_$1]-${input[SETTING_${1//_/-}]-}}"; }
+
+    # Usage: adopt KEY EXPRESSION DEFAULT
+    adopt() {
+      local value
+      [ -z "$(setting "$1")" ] || return 0
+      [[ $1 != collation_server || -z $(setting character_set_server) ]] || return 0
+      value=$(source_sql "SELECT $2")
+      [ "$value" = "$3" ] || echo "stead.dev/setting: $1=$value"
+    }
+
+    # These settings change the results of the application's statements
+    adopt_settings() {
+      local isolation=transaction_isolation division=ERROR_FOR_DIVISION_BY_ZERO zone lower_case given
+      adopt character_set_server @@GLOBAL.character_set_server utf8mb4
+      if is_mariadb; then
+        isolation=tx_isolation
+        adopt collation_server @@GLOBAL.collation_server utf8mb4_general_ci
+        adopt sql_mode @@GLOBAL.sql_mode "STRICT_TRANS_TABLES,$division,NO_AUTO_CREATE_USER,NO_ENGINE_SUBSTITUTION"
+        adopt event_scheduler "IF(@@event_scheduler = 'ON', 'ON', 'OFF')" OFF
+        adopt max_allowed_packet 'GREATEST(@@GLOBAL.max_allowed_packet, 16 << 20)' $((16 << 20))
+      else
+        adopt collation_server @@GLOBAL.collation_server utf8mb4_0900_ai_ci
+        # MySQL 8 has dropped this mode
+        adopt sql_mode "TRIM(',' FROM REPLACE(CONCAT(',', @@GLOBAL.sql_mode), ',NO_AUTO_CREATE_USER', ''))" \
+          "ONLY_FULL_GROUP_BY,STRICT_TRANS_TABLES,NO_ZERO_IN_DATE,NO_ZERO_DATE,$division,NO_ENGINE_SUBSTITUTION"
+        adopt max_allowed_packet 'GREATEST(@@GLOBAL.max_allowed_packet, 64 << 20)' $((64 << 20))
+        adopt mysql_native_password "IF(COUNT(*), 'ON', 'OFF') FROM mysql.user
+          WHERE plugin = 'mysql_native_password' AND $is_copied" OFF
+      fi
+      adopt transaction_isolation @@GLOBAL.$isolation REPEATABLE-READ
+
+      adopt default_time_zone @@GLOBAL.time_zone SYSTEM
+      zone=$(source_sql "SELECT IF(@@GLOBAL.time_zone = 'SYSTEM', @@system_time_zone, 'UTC')")
+      [[ $zone == UTC || $(setting default_time_zone) ]] || problem "$origin uses its system's time zone $zone," \
+        'and the new database would use UTC: name the zone, such as with --setting default_time_zone=Europe/Berlin'
+
+      # The value 2 is for file systems that ignore case
+      adopt lower_case_table_names '@@lower_case_table_names > 0' 0
+      lower_case=$(source_sql 'SELECT @@lower_case_table_names > 0')
+      given=$(setting lower_case_table_names)
+      [ "${given:-$lower_case}" = "$lower_case" ] || problem "lower_case_table_names is $given, with which the" \
+        "application would not find its tables: use --setting lower_case_table_names=$lower_case, like $origin"
+    }
+
+    # Prints a pattern for the authentication plugins that the target will have. A library has the name of its plugin.
+    expected_plugins() {
+      local plugins='caching_sha2_password|sha256_password|auth_socket' libraries
+      ! is_mariadb || plugins='mysql_old_password|unix_socket'
+      libraries=$(setting plugin_load_add | sed -E 's/\.so//g; s/auth_//g; s/[^a-z0-9_]+/|/g')
+      [[ $(setting mysql_native_password) == @(OFF|off|0) ]] || plugins+='|mysql_native_password'
+      echo "$plugins${libraries:+|$libraries}"
+    }
+
+    put_secret() { echo "stead.dev/secret: $1=$(printf %s "$2" | base64 -w 0)"; }
+    count_accounts() { source_sql "SELECT COUNT(*) FROM mysql.user WHERE user = $(string "$1") AND ${2:-TRUE}"; }
+
+    # The servers apply the Secret's passwords, so it gets those of the source. If the password of the Secret's user is
+    # unknown, the Secret gets another user, and the source's account is copied like any other.
+    adopt_credentials() {
+      local user=${input[ENV_MARIADB_USER]:-${input[ENV_MYSQL_USER]-}}
+      local password=${input[ENV_MARIADB_PASSWORD]:-${input[ENV_MYSQL_PASSWORD]-}}
+      local database=${input[ENV_MARIADB_DATABASE]:-${input[ENV_MYSQL_DATABASE]-}}
+      local LC_ALL=C accounts suffix=1
+      [[ ${input[SOURCE_USER]:-root} != root || -z $source_password ]] || put_secret admin-password "$source_password"
+
+      accounts=$(count_accounts "$user")/$(count_accounts "$user" "host = '%' AND ssl_type = ''")
+      if [[ $accounts == 1/1 && $user/$database =~ ^[[:alnum:]_-]{1,32}/[[:alnum:]_-]{1,64}$ ]] &&
+        [[ $user != root && $user != mysql && $password ]] && accepts "$user" "$password" --database="$database"; then
+        put_secret username "$user"
+        put_secret password "$password"
+        put_secret database "$database"
+        return
+      fi
+      user=${input[SECRET_username]}
+      while accounts=$(count_accounts "$user"); [ "$accounts" != 0 ]; do
+        user=${input[SECRET_username]:0:28}_$((++suffix))
+      done
+      [ "$user" = "${input[SECRET_username]}" ] || put_secret username "$user"
+    }
+  import-source.sh: |
+    #!/bin/bash
+    # Prepares, closes and reopens the source. MariaDB's read_only neither applies to root nor survives a restart, so the
+    # accounts are locked instead. Before each change, the table stead_import.reopen gets the statement that reverts it.
+    # import.sh sources this file.
+    declare -A input
+    declare account has_host_name is_maintenance origin source_user source_password source_version
+    id=$(string "${input[ID]}")
+
+    # Holds a lock until this run ends, which removes its directory. If its node is lost, the idle session times out.
+    lock_source() {
+      local is_locked
+      mkfifo lock
+      {
+        echo "SET wait_timeout = 60; SELECT GET_LOCK('stead_import', 3);"
+        while [[ -d /proc/$$ && -e errors ]]; do sleep 1 && echo 'DO 1;'; done
+      } 3>&- | source_sql '' --unbuffered > lock 3>&- &
+      read -r is_locked < lock
+      [ "$is_locked" = 1 ] || retry 'waiting for an earlier run of the import to end'
+    }
+
+    # Sets `source_stage`. It is open, closed or handed-over for this import, and taken or retired for another.
+    load_source_stage() {
+      local has_table
+      has_table=$(has_import_table source import)
+      source_stage=$([ "$has_table" = 0 ] ||
+        source_sql "SELECT IF(id = $id, stage, IF(stage = 'handed-over', 'retired', 'taken')) FROM stead_import.import")
+    }
+
+    refuse_retired() {
+      refuse "$origin has already been imported into $(source_sql 'SELECT target FROM stead_import.import'), so its" \
+        'data is outdated: use that database'
+    }
+
+    # A source that has restarted empty must not replace the copy
+    require_own_source() {
+      [[ $source_stage == @(open|closed|handed-over) ]] || refuse "$origin has no record of this import, so it has lost" \
+        "its data or is being imported elsewhere: run ${input[COMMAND]} --cancel-import, which deletes the copy"
+    }
+
+    check_writable() {
+      local is_read_only
+      is_read_only=$(source_sql 'SELECT @@read_only')
+      [[ $is_read_only == @(0|OFF) || $source_stage ]] || refuse "$origin is read-only: import its primary"
+    }
+
+    # The import's account has the host and the password of the given one. It replaces an unfinished import.
+    prepare_source() {
+      local host user method
+      allow_changes
+      source_sql "CREATE DATABASE IF NOT EXISTS stead_import;
+        CREATE TABLE IF NOT EXISTS stead_import.reopen (position SERIAL PRIMARY KEY, statement BLOB) ENGINE = InnoDB;
+        CREATE TABLE IF NOT EXISTS stead_import.import (one INT PRIMARY KEY, id TEXT, target TEXT, stage TEXT)
+          ENGINE = InnoDB;
+        REPLACE INTO stead_import.import VALUES (1, $id, $(string "${input[NAMESPACE]}/${input[NAME]}"), 'open')"
+      reopen_source
+      [ "$source_user" != stead_import ] || return 0
+      host=$(source_sql "SELECT QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1))")
+      user=stead_import@$host method="BY $(string "$source_password")"
+      # MariaDB would write the password to its binary log
+      ! is_mariadb || method=$(source_sql "SELECT CONCAT('BY PASSWORD ', QUOTE(PASSWORD($(string "$source_password"))))")
+      source_sql "DROP USER IF EXISTS $user; CREATE USER $user IDENTIFIED $method ACCOUNT LOCK;
+        GRANT ALL ON *.* TO $user WITH GRANT OPTION; ALTER USER $user ACCOUNT UNLOCK"
+      source_user=stead_import
+    }
+
+    # Usage: remember STATEMENT. Prints the statement that records it.
+    remember() { echo "INSERT INTO stead_import.reopen (statement) VALUES ($(string "$1"));"; }
+
+    can_persist() { ! is_mariadb && ((source_version >= 800)); }
+    allow_changes() { if can_persist; then source_sql 'SET GLOBAL read_only = OFF'; fi; }
+
+    # Omits the accounts that stay open: the import's, and those of the administrator and the probes in the source's pod
+    list_open_accounts() {
+      local unlocked="mysql.user WHERE account_locked = 'N'"
+      # Without name resolution, MariaDB does not load the accounts with a host name
+      ! is_mariadb || unlocked="mysql.global_priv WHERE priv NOT RLIKE '\"(account_locked|is_role)\": *true'
+        AND NOT (@@skip_name_resolve AND $has_host_name)"
+      source_sql "SELECT $account FROM $unlocked AND user != 'stead_import'
+        AND NOT $is_maintenance AND NOT (user = 'root' AND host = 'localhost')
+        AND BINARY CONCAT('DROP USER IF EXISTS ', $account) NOT IN (SELECT statement FROM stead_import.reopen)"
+    }
+
+    # A probe that logs in as root would fail, and the source would restart or leave its Service. So root gets accounts for
+    # local connections, with its password but without privileges.
+    admit_probes() {
+      local definition hosts host
+      hosts=$(source_sql "SELECT host FROM mysql.user WHERE user = 'root'")
+      grep -qx % <<< "$hosts" || return 0
+      definition=$(show_accounts "root@'%'")
+      for host in localhost 127.0.0.1 ::1; do
+        grep -qxF $host <<< "$hosts" ||
+          source_sql "$(remember "DROP USER IF EXISTS 'root'@'$host'") ${definition/\%/$host}"
+      done
+    }
+
+    list_sessions() {
+      source_sql "SELECT id FROM information_schema.processlist WHERE command NOT IN ('Binlog Dump', 'Binlog Dump GTID',
+        'Daemon') AND user NOT IN ('stead_import', 'system user', 'event_scheduler') AND ${1:-TRUE}"
+    }
+
+    # Also ends the logins in progress, which may have passed the check of the lock.
+    end_sessions() {
+      local sessions
+      sessions=$(list_sessions)
+      [ "$sessions" ] || return 0
+      # KILL fails for a session that has ended meanwhile
+      for_each KILL '' "$sessions" | source_sql '' --force 2> /dev/null || true
+      while sessions=$(list_sessions "id IN (${sessions//$'\n'/,})"); [ "$sessions" ]; do
+        progress "waiting for $origin to end its sessions"
+        sleep 0.2
+      done
+    }
+
+    close_source() {
+      local accounts scheduler line
+      progress "blocking the logins of $origin"
+      if [ "$source_stage" = open ]; then
+        source_sql "UPDATE stead_import.import SET stage = 'closed' WHERE id = $id"
+        source_stage=closed
+      fi
+      scheduler=$(source_sql 'SELECT @@event_scheduler')
+      if [ "$scheduler" = ON ]; then
+        allow_changes
+        source_sql "$(remember 'SET GLOBAL event_scheduler = ON') SET GLOBAL event_scheduler = OFF"
+      fi
+      # Until its session ends, an administrator can create or unlock accounts
+      while end_sessions; accounts=$(list_open_accounts); [ "$accounts" ]; do
+        allow_changes
+        admit_probes
+        while IFS='' read -r line; do
+          remember "ALTER USER IF EXISTS $line ACCOUNT UNLOCK"
+          echo "ALTER USER $line ACCOUNT LOCK;"
+        done <<< "$accounts" | source_sql
+      done
+      # This also stops root@localhost, and events after a restart
+      if can_persist; then source_sql 'SET PERSIST super_read_only = ON'; fi
+    }
+
+    # After this step, the target may open and the source never does
+    retire_source() {
+      local update="UPDATE stead_import.import SET stage = 'handed-over' WHERE id = $id AND stage = 'closed'"
+      ! can_persist || update="SET GLOBAL super_read_only = OFF; $update; SET GLOBAL super_read_only = ON"
+      source_sql "$update; FLUSH LOCAL ENGINE LOGS"
+      load_source_stage
+      [ "$source_stage" = handed-over ] || refuse "another command has reopened $origin meanwhile: run this one again"
+    }
+
+    reopen_source() {
+      local is_allowed
+      load_source_stage
+      [ "$source_stage" != handed-over ] || retry 'the import is being finished'
+      [[ $source_stage == open || $source_stage == closed ]] || return 0
+      allow_changes
+      is_allowed=$(source_sql "UPDATE stead_import.import SET stage = 'open' WHERE id = $id AND stage = 'closed';
+        SELECT stage = 'open' FROM stead_import.import")
+      [ "$is_allowed" = 1 ] || retry 'another command is finishing the import'
+      if can_persist; then source_sql 'RESET PERSIST IF EXISTS super_read_only'; fi
+      source_sql "SELECT CONCAT(statement, ';') FROM stead_import.reopen" | source_sql
+      source_sql 'DELETE FROM stead_import.reopen'
+    }
+
+    # Removes all traces of this import
+    release_source() {
+      [[ $source_stage != taken && $source_stage != retired ]] || return 0
+      reopen_source
+      source_sql "SELECT 'DROP DATABASE stead_import;' FROM information_schema.schemata WHERE schema_name = 'stead_import';
+        SELECT CONCAT('DROP USER ', $account, ';') FROM mysql.user WHERE user = 'stead_import'" | source_sql
+    }
+  import-target.sh: |
+    #!/bin/bash
+    # Closes and opens the target. import.sh sources this file.
+    declare -A input secret
+    declare user_schemas account has_host_name is_copied origin
+
+    # The servers unlock the Secret's accounts at each start. So these instead require a certificate that does not exist.
+    closed_subject='/CN=closed until the import is finished'
+
+    check_vacant() {
+      local objects ours theirs clashes
+      objects=$(target_sql "SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables
+          WHERE table_schema $user_schemas
+        UNION SELECT CONCAT(routine_schema, '.', routine_name) FROM information_schema.routines
+          WHERE routine_schema $user_schemas
+        UNION SELECT CONCAT(event_schema, '.', event_name) FROM information_schema.events")
+      [ -z "$objects" ] || refuse "${input[NAME]} is not empty ($(summarize "$objects")): import into a new database"
+
+      ours=$(target_sql "SELECT DISTINCT user FROM mysql.user
+        WHERE $is_copied AND user NOT IN ('app', 'PUBLIC', $(literal username))" | LC_ALL=C sort)
+      theirs=$(source_sql 'SELECT DISTINCT user FROM mysql.user' | LC_ALL=C sort)
+      clashes=$(LC_ALL=C comm -12 <(echo "$ours") <(echo "$theirs"))
+      [ -z "$clashes" ] || refuse "${input[NAME]} and $origin have accounts with the same name ($(summarize "$clashes")):" \
+        'import into a new database'
+
+      ours=$(target_sql 'SELECT @@lower_case_table_names > 0')
+      theirs=$(source_sql 'SELECT @@lower_case_table_names > 0')
+      [ "$ours" = "$theirs" ] || refuse "${input[NAME]} has lower_case_table_names=$ours and $origin has $theirs, which" \
+        'cannot change later: import into a new database'
+    }
+
+    # Sets `stage` to the target's: empty without an import, then new, copying, copied, finishing and opened
+    load_stage() {
+      local is_writable has_table
+      is_writable=$(target_sql "SELECT NOT @@read_only FROM mysql.user WHERE $(is_application)")
+      [ "$is_writable" = 1 ] || retry "waiting for ${input[NAME]} to accept writes"
+      has_table=$(has_import_table target state)
+      # shellcheck disable=SC2034
+      stage=$([ "$has_table" = 0 ] || recorded stage)
+    }
+
+    prepare_target() {
+      target_sql 'CREATE DATABASE IF NOT EXISTS stead_import;
+        CREATE TABLE IF NOT EXISTS stead_import.state (name VARCHAR(20) PRIMARY KEY, value LONGBLOB)'
+      record stage new
+    }
+
+    close_target() {
+      target_sql "SELECT CONCAT('ALTER USER ', $account, ' REQUIRE SUBJECT ''$closed_subject'';') FROM mysql.user
+        WHERE host NOT IN ('', 'localhost') AND NOT $has_host_name AND user != 'replication' AND ssl_type = ''" |
+        target_client
+      # KILL fails for a session that has ended meanwhile
+      target_sql "SELECT CONCAT('KILL ', id, ';') FROM information_schema.processlist
+        WHERE host LIKE '%:%' AND user NOT IN ('replication', 'system user')" |
+        { target_client --force &> /dev/null || true; }
+    }
+
+    # Also removes the import's state, as the last step
+    open_target() {
+      target_sql "SELECT CONCAT('ALTER USER ', $account, ' REQUIRE NONE;') FROM mysql.user
+        WHERE x509_subject = '$closed_subject'" | target_client
+      target_sql 'DROP DATABASE IF EXISTS stead_import'
+    }
+
+    # Drops only the databases and accounts that the import has created
+    empty_target() {
+      local databases
+      databases=$(recorded databases)
+      drop_databases "$databases"
+      drop_accounts
+      target_sql "CREATE DATABASE IF NOT EXISTS \`${secret[database]}\`"
+    }
   writers: one
   members: "3"  # Keep equal to replicas: after a full outage, this many members compare their data
 ---
@@ -602,22 +1914,30 @@ kind: StatefulSet
 metadata:
   name: mariadb
   labels:
-    stead.dev/checksum: sha-f0ca836b1035
+    stead.dev/checksum: sha-654b8b79f49c
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=majority,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "7"
+    stead.dev/template-revision: "8"
     stead.dev/connect: |
       secret: mariadb-credentials
       tlsSecret: mariadb-tls
       appSecret: mariadb-app
       service: mariadb
       readService: mariadb-read
+      externalReadService: mariadb-read-external
       command: [bash, /scripts/connect.sh]
+      accountCommand: [bash, /scripts/account-command.sh]
       url: mysql://$(username):$(password)@$(host):$(port)/$(database)?ssl-mode=REQUIRED
+      import:
+        command: [bash, /scripts/import.sh]
+        schemes: [mysql, mariadb]
+        port: 3306
+        variables: [MYSQL_ROOT_PASSWORD, MYSQL_USER, MYSQL_PASSWORD, MYSQL_DATABASE,
+          MARIADB_ROOT_PASSWORD, MARIADB_USER, MARIADB_PASSWORD, MARIADB_DATABASE]
 spec:
   serviceName: mariadb-pods
   replicas: 3
@@ -633,6 +1953,8 @@ spec:
         app.kubernetes.io/name: mariadb
         app.kubernetes.io/instance: mariadb
         app.kubernetes.io/component: database
+      annotations:
+        mariadb/scripts: "8"  # Running scripts load a fix only after a restart
     spec:
       serviceAccountName: mariadb
       terminationGracePeriodSeconds: 120

@@ -1079,7 +1079,7 @@ kind: ConfigMap
 metadata:
   name: postgres-scripts
   labels:
-    stead.dev/checksum: sha-c23e58b40569
+    stead.dev/checksum: sha-7e25bbc9665b
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -1131,6 +1131,7 @@ data:
       - hostssl  replication  replicator  all  cert map=members
       - hostssl  all          replicator  all  cert map=members
       - hostssl  all          rewinder    all  cert map=members
+      - host     all          +stead_closed  all  reject  # This role exists only during an import
       - hostssl  all          all         all  scram-sha-256
   bootstrap.yml: |
     bootstrap:
@@ -1230,14 +1231,17 @@ data:
     [ "$answer" = ok ] || { echo "$answer"; exit 1; }
   connect.sh: |
     #!/bin/sh
-    # Usage: connect.sh app|admin HOST [PSQL_ARGUMENTS]
+    # Usage: connect.sh app|admin|user:NAME HOST [PSQL_ARGUMENTS]
     set -eu
-    if [ "$1" = admin ]; then
-      PGUSER=postgres PGPASSWORD=$(cat /credentials/admin-password)
-    else
-      PGUSER=$(cat /credentials/username) PGPASSWORD=$(cat /credentials/password)
-    fi
     PGDATABASE=$(cat /credentials/database)
+    case $1 in
+      admin) PGUSER=postgres PGPASSWORD=$(cat /credentials/admin-password) ;;
+      user:*)
+        PGUSER=${1#*:}
+        PGPASSWORD=$(cat "/credentials/user.$PGUSER.password")
+        PGDATABASE=$(cut -d ' ' -f 2- "/credentials/user.$PGUSER.access") ;;
+      *) PGUSER=$(cat /credentials/username) PGPASSWORD=$(cat /credentials/password) ;;
+    esac
     export PGUSER PGPASSWORD PGDATABASE PGHOST="$2" PGSSLMODE=verify-full PGSSLROOTCERT=/tls/ca.crt PGCONNECT_TIMEOUT=10
     shift 2
     exec psql "$@"
@@ -1423,15 +1427,22 @@ data:
     from pathlib import Path
     from typing import Any
 
+    import accounts
     import credentials
+    import import_monitor
     import probes
     import readiness
     import slots
-    from cluster import FAILURES, POD, Record, api, column, log, members, replicas, session, voters
+    from cluster import FAILURES, POD, Json, Record, api, column, log, members, replicas, session, voters
     from limits import Limits
     from repair import Monitor
     from settings import parameters
     from versions import DATA
+
+    # Records in Patroni's configuration that commits need a replica, until the number of servers is lowered
+    GROWN = "has_three_servers"
+    STREAMING = """select distinct application_name from pg_stat_replication
+        where (usename, state) = ('replicator', 'streaming')"""
 
 
     def mounted(volume: str) -> Path:
@@ -1439,7 +1450,20 @@ data:
         return Path(volume, "..data").resolve()
 
 
-    def lead(has_failover_slots: bool = False) -> bool:
+    def commit_rule(config: Json, count: int, streaming: int) -> Json:
+        """Returns Patroni's settings for `count` servers, of which `streaming` replicas have caught up.
+
+        With fewer than three servers, waiting for a replica would block writes during every restart, and a quorum would
+        wait for the former primary after a handover. A growing database keeps that rule until two replicas vote.
+        """
+        has_two_voters = len(voters()) > 1
+        is_strict = count >= 3 and bool(has_two_voters or config.get(GROWN) or config.get("synchronous_mode_strict"))
+        # Only a quorum has a second voter
+        is_quorum = is_strict or has_two_voters or (count >= 3 and streaming > 1)
+        return {"synchronous_mode": "quorum" if is_quorum else True, "synchronous_mode_strict": is_strict, GROWN: is_strict}
+
+
+    def lead(has_failover_slots: bool = False, streaming: int = 0) -> bool:
         """Returns whether this server holds the lease, and if so, updates the cluster-wide state."""
         labelled = members(",role=primary")
         if Record("leader").get("leader") != POD:
@@ -1449,13 +1473,9 @@ data:
             if pod["name"] != POD:
                 patch = {"resourceVersion": pod["resourceVersion"], "labels": {"role": None}}
                 api(f"pods/{pod['name']}", {"metadata": patch})
-        # With fewer than three servers, waiting for a replica would block writes during every restart, and a quorum
-        # would wait for the former primary after a handover
         count, record = replicas(), Record("config")
         config = json.loads(record.get("config", "{}"))
-        quorum = count >= 3 or len(voters()) > 1
-        wanted = deepcopy(config)
-        wanted.update(synchronous_mode="quorum" if quorum else True, synchronous_mode_strict=count >= 3)
+        wanted = deepcopy(config) | commit_rule(config, count, streaming)
         # A consumer must not receive changes that the next primary may lack
         if has_failover_slots:
             parameters(wanted)["synchronized_standby_slots"] = ",".join(sorted(voters())).replace("-", "_")
@@ -1490,6 +1510,7 @@ data:
             self.secret: Path | None = None
             self.next_check: float = 0
             self.limits, self.replica = Limits(), readiness.Replica()
+            self.accounts = accounts.Reconciler()
 
         def step(self, cursor: Any) -> None:
             if (certificate := mounted("/tls")) != self.certificate:
@@ -1502,11 +1523,14 @@ data:
                 self.follow(cursor, is_due)
                 return
             secret = mounted("/credentials")
-            if (secret != self.secret or is_due) and lead(bool(column(cursor, slots.FAILOVER))):
+            if secret == self.secret and not is_due:
+                return
+            if lead(bool(column(cursor, slots.FAILOVER)), len(column(cursor, STREAMING))):
                 self.limits.step(cursor, is_replica=False)
                 if secret != self.secret:
                     apply_secret(cursor, secret)
                     self.secret = secret
+                self.accounts.lead(cursor, secret)
                 readiness.report(None)
                 slots.renew_lost(cursor)
 
@@ -1517,6 +1541,7 @@ data:
             if not (is_streaming := receiver == ["streaming"]):
                 release_orphaned_lease()
             if is_due or not readiness.JOINED.exists():
+                self.accounts.follow(cursor, mounted("/credentials"))
                 self.limits.step(cursor, is_replica=True)
                 self.replica.step(cursor, is_streaming)
                 if is_streaming:
@@ -1525,7 +1550,7 @@ data:
 
     def main() -> None:
         reconciler, monitor, reported = Reconciler(), Monitor(), None
-        for task in monitor.run, probes.serve:
+        for task in monitor.run, probes.serve, import_monitor.run:
             threading.Thread(target=task, daemon=True).start()
         while True:
             cursor = None
@@ -2125,6 +2150,361 @@ data:
                 with peer(pod) as replica:
                     missing |= names - set(column(replica, f"{FAILOVER} and {SYNCED}"))
         return missing
+  accounts.py: |
+    """Applies the further users of the Secret, each with access to one database. A role's comment records that access."""
+    import time
+    from collections.abc import Callable
+    from dataclasses import dataclass, field
+    from functools import partial
+    from pathlib import Path
+    from typing import Any
+
+    import psycopg2
+    from psycopg2.extensions import encrypt_password
+
+    import credentials
+    import grants
+    from cluster import column, log
+    from grants import OTHERS, run
+
+    MARK = "login from stead new: "
+    COMMENT = "coalesce(shobj_description(pg_roles.oid, 'pg_authid'), '')"
+    IS_ACCOUNT = f"starts_with({COMMENT}, '{MARK}')"
+    # In seconds. The grants are renewed because tables can get a new owner
+    RETRY_DELAY, GRANT_INTERVAL = 5, 60
+
+
+    @dataclass(frozen=True)
+    class Account:
+        user: str
+        access: str
+        database: str
+        password: str = field(default="", repr=False)
+
+        @property
+        def mark(self) -> str:
+            return f"{MARK}{self.access} {self.database}"
+
+
+    def read(directory: Path) -> list[Account]:
+        """Returns the users that have not been removed. The first one of each database is the one to own it."""
+        found = []
+        for file in directory.glob("user.*.access"):
+            access, _, database = file.read_text().rstrip("\n").partition(" ")
+            key = file.with_suffix(".password")
+            if password := key.exists() and key.read_text().rstrip("\n"):
+                found.append(Account(file.stem.removeprefix("user."), access, database, password))
+        return sorted(found, key=lambda one: (one.access != "write", one.user != one.database, one.user))
+
+
+    def owner_of(cursor: Any, database: str) -> str | None:
+        owners = column(cursor, "select pg_get_userbyid(datdba) from pg_database where datname = %s", database)
+        return owners[0] if owners else None
+
+
+    def comment_of(cursor: Any, role: str) -> str | None:
+        """Returns None only if the role does not exist."""
+        comments = column(cursor, f"select {COMMENT} from pg_roles where rolname = %s", role)
+        return comments[0] if comments else None
+
+
+    def obstacle(cursor: Any, account: Account) -> str | None:
+        """Returns the reason why a user cannot be added."""
+        user, comment = account.user, comment_of(cursor, account.user)
+        if account.access not in ("read", "write"):
+            return f"the key user.{user}.access of the Secret must start with read or write"
+        if comment is not None and not comment.startswith(MARK):
+            return f"the role {user} exists already, and keeps its password and rights: choose another name with --user"
+        if comment not in (None, account.mark):
+            access = str(comment).removeprefix(MARK).replace(" ", " access to ", 1)
+            return f"the user {user} was created with {access}, which cannot change: choose another name with --user"
+        if account.access == "read" and not owner_of(cursor, account.database):
+            return f"the database {account.database} does not exist: check the name, or first add it with only --database"
+        return None
+
+
+    def isolate(cursor: Any) -> None:
+        """Moves the right to connect from PUBLIC to a group of all logins but the further users."""
+        if comment_of(cursor, OTHERS) is None:
+            run(cursor, "create role {}", OTHERS)
+        for role in column(cursor, f"select rolname from pg_roles where rolcanlogin and not rolsuper and not {IS_ACCOUNT} "
+                                   "and not pg_has_role(oid, %s, 'usage')", OTHERS):
+            run(cursor, "grant {} to {} with inherit true", OTHERS, role)
+        cursor.execute(f"select datname, {IS_ACCOUNT} from pg_database join pg_roles on pg_roles.oid = datdba "
+                       "where datname <> 'template0' and has_database_privilege('public', pg_database.oid, 'connect')")
+        for database, is_of_account in list(cursor):
+            handover = "" if is_of_account else "; grant connect on database {0} to {1}"
+            run(cursor, "revoke connect on database {0} from public" + handover, database, OTHERS)
+
+
+    def can_act_as(cursor: Any, owner: str) -> bool:
+        """Returns whether a role comes from the Secret, and has no power beyond one database."""
+        return bool(column(
+            cursor, f"select 1 from pg_roles where rolname = %s and ({IS_ACCOUNT} or {COMMENT} = %s) "
+            "and not (rolsuper or rolcreaterole or rolreplication) "
+            "and (select count(*) from pg_database where datdba = pg_roles.oid) = 1 "
+            "and not exists (select from pg_auth_members where member = pg_roles.oid and roleid::regrole::text <> %s)",
+            owner, credentials.MARK, OTHERS))
+
+
+    def add(cursor: Any, account: Account) -> None:
+        """The login comes last, so a user that can log in has all its rights."""
+        if reason := obstacle(cursor, account):
+            raise ValueError(reason)
+        user, database = account.user, account.database
+        if comment_of(cursor, user) is None:
+            run(cursor, "create role {0}; comment on role {0} is {mark}", user, mark=account.mark)
+        if not (owner := owner_of(cursor, database)):
+            run(cursor, "create database {} owner {}", database, owner := user)
+        isolate(cursor)
+        run(cursor, "grant connect on database {} to {}", database, user)
+        if account.access == "read":
+            run(cursor, "alter role {} set default_transaction_read_only = on", user)
+        elif owner != user and can_act_as(cursor, owner):
+            # Its tables then belong to the owner. Inheriting would also let it connect to the owner's other databases
+            run(cursor, "grant {0} to {1} with inherit false; alter role {1} in database {2} set role {0}",
+                owner, user, database)
+        renew_grants(cursor, account)
+        password = encrypt_password(account.password, user, cursor, "scram-sha-256")
+        run(cursor, "alter role {} login password {hash}", user, hash=password)
+
+
+    def renew_grants(cursor: Any, account: Account) -> None:
+        acts_as_owner = column(cursor, "select pg_has_role(%s, datdba, 'member') from pg_database where datname = %s",
+                               account.user, account.database)
+        if acts_as_owner == [False]:
+            writers = column(cursor, f"select rolname from pg_roles where {COMMENT} = %s",
+                             f"{MARK}write {account.database}")
+            grants.apply(account.database, account.user, account.access, writers)
+
+
+    def lock_removed(cursor: Any, accounts: list[Account]) -> None:
+        """This includes the users that only the data has, as in a restored copy."""
+        logins = column(cursor, f"select rolname from pg_roles where rolcanlogin and {IS_ACCOUNT}")
+        for user in sorted(set(logins) - {account.user for account in accounts}):
+            run(cursor, "alter role {} nologin password null", user)
+            log(f"removed the user {user}")
+
+
+    def end_sessions(cursor: Any) -> None:
+        cursor.execute("select pg_terminate_backend(pid) from pg_stat_activity join pg_roles on pg_roles.oid = usesysid "
+                       f"where not rolcanlogin and {IS_ACCOUNT}")
+
+
+    class Reconciler:
+        """A user that cannot be applied is retried, and delays neither the other users nor the server."""
+
+        def __init__(self) -> None:
+            self.secret: Path | None = None
+            self.accounts: list[Account] = []
+            self.pending: list[Account] = []
+            self.reported: dict[str, str] = {}
+            self.next_retry: float = 0
+            self.next_grants: float = 0
+
+        def lead(self, cursor: Any, secret: Path) -> None:
+            if secret != self.secret:
+                accounts = read(secret)
+                # An update of the volume deletes the directory, and its users would count as removed
+                if (secret.parent / "..data").resolve() != secret:
+                    return
+                lock_removed(cursor, accounts)
+                self.secret, self.accounts, self.pending, self.next_retry = secret, accounts, accounts, 0
+                self.reported = {}
+            if any(secret.glob("user.*")):
+                end_sessions(cursor)
+            if self.pending and time.monotonic() >= self.next_retry:
+                self.pending = [one for one in self.pending if not self.attempt(one.user, partial(add, cursor, one))]
+                self.next_retry = time.monotonic() + RETRY_DELAY
+            applied = [account for account in self.accounts if account not in self.pending]
+            if applied:
+                self.attempt("the isolation of the databases", partial(isolate, cursor))
+            if time.monotonic() >= self.next_grants:
+                self.next_grants = time.monotonic() + GRANT_INTERVAL
+                for account in applied:
+                    self.attempt(account.user, partial(renew_grants, cursor, account))
+
+        def follow(self, cursor: Any, secret: Path) -> None:
+            self.secret = None
+            if any(secret.glob("user.*")):
+                end_sessions(cursor)
+
+        def attempt(self, subject: str, action: Callable[[], None]) -> bool:
+            try:
+                action()
+            except (ValueError, psycopg2.Error) as failure:
+                # Further lines can quote the statement, with the hash of a password
+                reason = str(failure).partition("\n")[0]
+                if self.reported.get(subject) != reason:
+                    log(f"cannot apply {subject}: {reason}")
+                self.reported[subject] = reason
+                return False
+            return True
+  account_command.py: |
+    """Runs one step of `stead new --user` and its related flags, through the Service for writes."""
+    import os
+    import sys
+    from collections.abc import Callable
+    from contextlib import closing
+    from pathlib import Path
+    from typing import Any, NoReturn
+
+    import psycopg2
+
+    import accounts
+    from accounts import IS_ACCOUNT, Account
+    from cluster import NAME, column
+    from grants import run
+
+    SECRET = Path("/credentials")
+
+
+    def stop(code: int, message: str) -> NoReturn:
+        print(message)
+        sys.exit(code)
+
+
+    def connect(user: str, password: str, database: str) -> Any:
+        server = psycopg2.connect(host=NAME, user=user, password=password, dbname=database, connect_timeout=5,
+                                  sslmode="verify-full", sslrootcert="/tls/ca.crt")
+        server.autocommit = True
+        return server
+
+
+    def check_user(cursor: Any, user: str, access: str, database: str) -> None:
+        if reason := accounts.obstacle(cursor, Account(user, access, database)):
+            stop(os.EX_CONFIG, reason)
+
+
+    def await_user(cursor: Any, user: str, access: str, database: str) -> None:
+        check_user(cursor, user, access, database)
+        passwords = [account.password for account in accounts.read(SECRET) if account.user == user]
+        if not (passwords and can_log_in(cursor, user)):
+            stop(os.EX_TEMPFAIL, f"Waiting for the primary to add the user {user}; its log reports any error...")
+        connect(user, passwords[0], database).close()
+
+
+    def await_removal(cursor: Any, user: str) -> None:
+        if can_log_in(cursor, user):
+            stop(os.EX_TEMPFAIL, f"Waiting for the primary to remove the user {user}...")
+        accounts.end_sessions(cursor)
+
+
+    def can_log_in(cursor: Any, user: str) -> bool:
+        return bool(column(cursor, f"select 1 from pg_roles where rolname = %s and rolcanlogin and {IS_ACCOUNT}", user))
+
+
+    def check_drop(cursor: Any, database: str) -> None:
+        check_unprotected(database)
+        if not accounts.owner_of(cursor, database):
+            stop(os.EX_CONFIG, f"{NAME} has no database {database}: check the name")
+
+
+    def check_unprotected(database: str) -> None:
+        if database == "postgres":
+            stop(os.EX_CONFIG, "the servers need the database postgres: drop its tables instead")
+
+
+    def drop(cursor: Any, database: str) -> None:
+        check_unprotected(database)
+        try:
+            run(cursor, "drop database if exists {} with (force)", database)
+        except psycopg2.Error as failure:
+            # Without a code, or with one of an operator's intervention, the connection was lost
+            if not failure.pgcode or failure.pgcode.startswith("57"):
+                raise
+            stop(os.EX_CONFIG, f"cannot delete the database {database}: {failure.diag.message_primary}; "
+                               "remove the cause, and run this command again")
+
+
+    STEPS: dict[str, Callable[..., None]] = {
+        "check-user": check_user, "await-user": await_user, "await-removal": await_removal, "check-drop": check_drop,
+        "drop": drop,
+    }
+
+
+    def main() -> None:
+        password = (SECRET / "admin-password").read_text().rstrip("\n")
+        try:
+            with closing(connect("postgres", password, "postgres")) as server:
+                STEPS[sys.argv[1]](server.cursor(), *sys.argv[2:])
+        except psycopg2.Error as failure:
+            stop(os.EX_TEMPFAIL, "Waiting for the primary: " + str(failure).partition("\n")[0])
+
+
+    if __name__ == "__main__":
+        main()
+  grants.py: |
+    """Grants a user the tables of a database that it does not own, including those that are created later.
+
+    Each owner's tables are granted once, so a privilege that the administrator revokes stays revoked. The role
+    pg_read_all_data would be simpler, but it can also read the hashes of all passwords.
+    """
+    from contextlib import closing
+    from typing import Any
+
+    import psycopg2
+    from psycopg2.sql import SQL, Identifier, Literal
+
+    from cluster import column
+
+    # The group with the rights that PUBLIC had before there were further users
+    OTHERS = "stead_public"
+    PRIVILEGES = {
+        "read": {"schema": "usage", "table": "select", "sequence": "select"},
+        "write": {"schema": "usage, create", "table": "select, insert, update, delete, truncate, references",
+                  "sequence": "all"},
+    }
+    # These override the settings of the database, which its owner controls
+    OPTIONS = ("-c search_path=pg_catalog -c role=none -c default_transaction_read_only=off -c synchronous_commit=local "
+               "-c lock_timeout=5s -c statement_timeout=0")
+    SCHEMAS = "select * from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema'"
+    # The kind, the quoted name and the owner of each object, and whether nothing was ever granted on it
+    OBJECTS = f"""
+        with schemas as ({SCHEMAS})
+        select 'schema', quote_ident(nspname),
+          pg_get_userbyid(case nspowner when 'pg_database_owner'::regrole then datdba else nspowner end), nspacl is null
+        from schemas, pg_database where datname = current_database()
+        union all
+        select case relkind when 'S' then 'sequence' else 'table' end, format('%I.%I', nspname, relname),
+          pg_get_userbyid(relowner), relacl is null
+        from pg_class join schemas on schemas.oid = relnamespace
+        where relkind in ('r', 'p', 'v', 'm', 'f', 'S') and not exists (
+          select from pg_depend where classid = 'pg_class'::regclass and objid = pg_class.oid and deptype = 'e')"""
+
+
+    def run(cursor: Any, statement: str, *names: str, **texts: str) -> None:
+        """Quotes the names and texts into the statement. Several statements are one transaction."""
+        literals = {key: Literal(text) for key, text in texts.items()}
+        cursor.execute(SQL(statement).format(*map(Identifier, names), **literals))
+
+
+    def apply(database: str, user: str, access: str, writers: list[str]) -> None:
+        """`writers` are the roles that may create tables without owning any yet."""
+        with closing(psycopg2.connect(user="postgres", dbname=database, connect_timeout=5, options=OPTIONS)) as server:
+            with server:  # One transaction
+                cursor = server.cursor()
+                grant_objects(cursor, user, PRIVILEGES[access], writers)
+                # Before PostgreSQL 15, and so in an imported database, every role could create tables
+                for schema in column(cursor, f"select nspname from ({SCHEMAS}) schemas "
+                                             "where has_schema_privilege('public', oid, 'create')"):
+                    run(cursor, "revoke create on schema {0} from public; grant create on schema {0} to {1}",
+                        schema, OTHERS)
+
+
+    def grant_objects(cursor: Any, user: str, privileges: dict[str, str], writers: list[str]) -> None:
+        known = {user, *column(cursor, "select pg_get_userbyid(defaclrole) from pg_default_acl, aclexplode(defaclacl) "
+                                       "where pg_get_userbyid(grantee) = %s", user)}
+        creators = column(cursor, "select pg_get_userbyid(datdba) from pg_database where datname = current_database()")
+        cursor.execute(OBJECTS)
+        objects = list(cursor)
+        new_owners = {"postgres", *creators, *writers, *(owner for _, _, owner, _ in objects)} - known
+        for owner in sorted(new_owners):
+            for kind, granted in privileges.items():
+                run(cursor, f"alter default privileges for role {{}} grant {granted} on {kind}s to {{}}", owner, user)
+        for kind, name, owner, is_untouched in objects:
+            if owner in new_owners or (is_untouched and owner != user):
+                cursor.execute(SQL(f"grant {privileges[kind]} on {kind} {name} to ") + Identifier(user))
   programs.sh: |
     #!/bin/sh
     # Fills /tmp/bin with programs that follow the major version of the data, which an upgrade or a restore can change
@@ -2411,20 +2791,1569 @@ data:
 
     if __name__ == "__main__":
         main()
+  importer.py: |
+    """Imports a running server, in the phase that the argument names. `stead new --import-from` runs this.
+
+    The source is marked as replaced before the target opens, and a source with that mark is never reopened. So the two
+    never both accept writes.
+    """
+    import os
+    import shlex
+    import sys
+    import time
+    from contextlib import suppress
+    from functools import partial
+    from urllib.parse import urlencode
+
+    import psycopg2
+    from psycopg2.extensions import parse_dsn
+
+    import import_catalog as catalog
+    import import_rest as rest
+    from import_check import check
+    from import_compare import compare
+    from import_follow import Follower
+    from import_report import REQUEST, Refusal, Retry, Unstarted, command, read_request, say, stopped
+    from import_server import OWN, OWN_TABLE, RELATIONS
+    from import_source import Source, given_user
+    from import_target import Target, credential
+
+    SHORT = 1  # The seconds that one step may add to the pause in writes
+    LAST_WRITES_TIMEOUT = 30
+    # Connections, shutdowns, deadlocks, and locks or objects in use
+    TRANSIENT_ERRORS = ("08", "57", "40", "55P03", "55006", "25006", "53300")
+
+
+    def connect() -> tuple[Source, Target]:
+        target, source = Target(), Source([OWN, given_user()])
+        source.lock()
+        return source, target
+
+
+    def vacant() -> None:
+        Target().check_vacant(Source([OWN, given_user()]))
+
+
+    def start() -> None:
+        source, target = connect()
+        if source.is_claimed() and source.state.get("block"):
+            raise Refusal(f"its logins are already blocked: run {command('--finish-import')}")
+        if not target.is_closed():
+            if source.is_claimed():
+                raise stopped(f"{REQUEST['NAME']} has lost the state of its import")
+            target.close(source)
+        if not target.state.get("is_vacant"):
+            target.confirm_closed(source)
+        if "databases" in target.state and not source.is_claimed():
+            raise stopped("it has been replaced, restored, or taken over by another import")
+        source.claim(target.system_id())
+        if source.login["user"] != OWN:
+            source.main.connection.close()
+            source = Source([OWN])
+            source.lock()
+        if not REQUEST["STOP_WRITES"]:
+            source.enable_replication()
+            source.limit_retention()
+        if "databases" not in target.state:
+            catalog.copy_default_locale(source, target)
+            target.save(databases=source.databases(), roles=source.roles(), fingerprints=catalog.fingerprints(source))
+        if REQUEST["STOP_WRITES"]:
+            say(f"{REQUEST['SOURCE']} still accepts writes; they stop for the whole copy when you finish the import")
+        else:
+            follow(source, target)
+        target.save(is_copied=True)
+
+
+    def follow(source: Source, target: Target) -> None:
+        follower = Follower(source, target)
+        follower.check()
+        target.copy_roles(source)
+        follower.update_connections()
+        follower.subscribe()
+        source.unlock()  # The copy needs no help, and can be cancelled
+        follower.wait_for_copy()
+        if not target.state.get("is_copied"):
+            analyse(target)
+        follower.catch_up(follower.databases)
+        source.lock()
+        follower.check()
+        say(f"{REQUEST['NAME']} has copied {REQUEST['SOURCE']}, and follows its writes")
+
+
+    def analyse(target: Target) -> None:
+        say("collecting statistics")
+        for database in target.state["databases"]:
+            target[database].run("analyze")
+
+
+    def block(source: Source) -> float:
+        """Returns the time at which the writes stopped."""
+        say(f"blocking the logins of {REQUEST['SOURCE']}")
+        since = time.monotonic()
+        source.block()
+        if prepared := source.main.value("select gid from pg_prepared_xacts"):
+            raise Refusal(f"it has the prepared transaction {prepared}: commit it or roll it back")
+        return since
+
+
+    def complete_followed(source: Source, target: Target) -> float:
+        follower = Follower(source, target)
+        follower.check()
+        follower.update_connections()
+        if not source.state.get("block") or target.state.get("senders") != follower.senders():
+            source.reopen()
+            follower.catch_up(follower.databases)
+            senders = follower.senders()
+            for database in follower.databases:
+                compare(source, target, database, partial(follower.catch_up, [database]))
+            target.save(senders=senders, refresh_time=rest.refresh_views(source, target, follower.databases))
+            while follower.catch_up(follower.databases) > SHORT:
+                say("waiting until the copy is less than a second behind the source")
+            follower.check()
+        since = block(source)
+        follower.check()
+        follower.catch_up(follower.databases, LAST_WRITES_TIMEOUT)
+        # A clone of the target has its subscriptions, and may have consumed changes between two connections
+        if target.state["senders"] != follower.senders():
+            raise Retry("replication has reconnected, so the tables are compared again")
+        target.copy_roles(source)
+        for database in follower.databases:
+            rest.copy_unpublished(source, target, database)
+            rest.copy_sequences(source[database], target[database])
+        if target.state["refresh_time"] <= SHORT:
+            rest.refresh_views(source, target, follower.databases)
+        return since
+
+
+    def complete_stopped(source: Source, target: Target) -> float:
+        since = block(source)
+        target.save(**{key: sorted({*target.state[key], *names})
+                       for key, names in (("databases", source.databases()), ("roles", source.roles()))})
+        target.copy_roles(source)
+        for database in source.databases():
+            say(f"copying the database {database}")
+            catalog.copy_database(source, target, database, [])
+            compare(source, target, database, lambda: None)
+            target[database].run("analyze")
+        return since
+
+
+    def finish() -> None:
+        source, target = connect()
+        if not source.is_claimed() or not (source.state.get("opened") or target.is_closed()):
+            raise stopped("one of the servers has no record of this import")
+        since = None
+        if target.is_closed():
+            if not target.state.get("is_copied"):
+                resume = command(f"--import-from {shlex.quote(REQUEST['SOURCE'])} --apply")
+                raise Refusal(f"the copy is incomplete: first run {resume}")
+            # The copy is complete only for the block during which it was made
+            if not source.state.get("block") or target.state.get("complete") != source.state["block"]:
+                since = complete(source, target)
+            source.save(opened=True, is_stale=target.state.get("refresh_time", 0) > SHORT)
+            target.unsubscribe()
+            target.open()
+        pause = f" after a pause in writes of {time.monotonic() - since:.1f} s" if since else ""
+        say(f"{REQUEST['NAME']} is open{pause}")
+        advise(source)
+        source.release()
+        if source.state["is_stale"]:
+            rest.refresh_views(source, target, source.databases(), has_clients=True)
+            source.save(is_stale=False)
+
+
+    def complete(source: Source, target: Target) -> float:
+        if source.state.get("opened"):
+            raise stopped(f"{REQUEST['NAME']} has returned to a state before it opened, and the source stays blocked")
+        try:
+            since = (complete_stopped if REQUEST["STOP_WRITES"] else complete_followed)(source, target)
+            target.save(complete=source.state["block"])
+            return since
+        except BaseException:
+            with suppress(psycopg2.Error):  # The next run continues with the blocked source
+                source.reopen()
+            raise
+
+
+    def advise(source: Source) -> None:
+        target = REQUEST["NAME"]
+        login = ("its user, password and database stay the same" if source.password else
+                 f"the password of postgres is the key admin-password of secret/{target}-credentials")
+        say(f"In your application, change the database's host to {target}.{REQUEST['NAMESPACE']}.svc; {login}")
+        used = [database for database in source.databases()
+                if source[database].value(f"select true from {RELATIONS} where {OWN_TABLE} limit 1")]
+        client = REQUEST["COMMAND"].replace("new postgres", "connect")
+        if used and credential("database") not in used:
+            say(f"To see the data: {client} --admin -- -d {shlex.quote('postgres' if 'postgres' in used else used[0])}")
+        else:
+            say(f"To see the data: {client} --admin")
+
+
+    def cancel() -> None:
+        target = Target()
+        try:
+            source = Source([OWN, given_user()])
+        except Retry as reason:
+            if target.is_closed():
+                raise Refusal(f"{reason}. If it is lost, delete the copy with {command('--delete-data')}") from None
+            say(f"{REQUEST['NAME']} is open and stays as it is; {REQUEST['SOURCE']} is unreachable, and is left alone")
+            return
+        source.lock()
+        has_opened = source.is_claimed() and source.state.get("opened")
+        if has_opened and (not target.is_closed() or target.state.get("complete") == source.state["block"]):
+            raise Refusal(f"{REQUEST['NAME']} has taken over from it for good: run {command('--finish-import')}")
+        source.reopen()
+        if target.is_closed():
+            target.unsubscribe()
+        if source.is_claimed():
+            source.release()
+            if not has_opened:
+                source.unclaim()
+        if target.is_closed():
+            target.discard()
+        state = "stays blocked, because its copy was open earlier" if has_opened else "is released"
+        say(f"The import is cancelled, and {REQUEST['SOURCE']} {state}")
+
+
+    def monitor() -> None:
+        """Checks a running import for import_monitor.py. A subscription takes the place of the command's input."""
+        target, name = Target(), os.environ["PATRONI_SCOPE"]
+        login = parse_dsn(target.main.value(f"select subconninfo from pg_subscription where subname ~ '^{OWN}_'"))
+        REQUEST.update(ID=target.state["id"], NAME=name, SOURCE="the source", SOURCE_HOST=login["host"],
+                       SOURCE_PORT=login["port"], SOURCE_DATABASE=login["dbname"], SOURCE_QUERY=urlencode(login),
+                       COMMAND=f"stead new postgres {name} -n {os.environ['PATRONI_KUBERNETES_NAMESPACE']}")
+        follower = Follower(Source([OWN]), target)
+        follower.check()
+        for _ in range(3):
+            follower.check_errors(patience=0.5)
+            time.sleep(1)
+
+
+    PHASES = {"check": check, "vacant": vacant, "start": start, "finish": finish, "cancel": cancel, "monitor": monitor}
+
+
+    def run(phase: str) -> None:
+        try:
+            PHASES[phase]()
+        except psycopg2.Error as error:
+            message = error.diag.message_primary or str(error)
+            is_disconnected = not error.pgcode and not isinstance(error, psycopg2.ProgrammingError)
+            if is_disconnected or (error.pgcode or "").startswith(TRANSIENT_ERRORS):
+                raise Retry(f"retrying after: {message}") from None
+            raise Refusal(message) from None
+
+
+    def main(phase: str) -> int:
+        read_request()
+        try:
+            run(phase)
+        except (Refusal, Retry) as reason:
+            if isinstance(reason, Retry) and phase != "check":
+                say(reason)
+                return os.EX_TEMPFAIL
+            say(f"stead.dev/error: {reason}")
+            return os.EX_NOPERM if isinstance(reason, Unstarted) else os.EX_CONFIG
+        return 0
+
+
+    if __name__ == "__main__":
+        sys.exit(main(sys.argv[1]))
+  import_catalog.py: |
+    """Copies the roles and creates the databases, which pg_dump leaves out."""
+    import hashlib
+    import re
+    import time
+
+    import psycopg2
+
+    from import_server import OWN, Json, Server, name, text, transfer
+    from import_source import Source
+
+    NEW, OLD = f"{OWN}_new", f"{OWN}_old"
+    ATTRIBUTES = {"superuser": "rolsuper", "inherit": "rolinherit", "createrole": "rolcreaterole",
+                  "createdb": "rolcreatedb", "login": "rolcanlogin", "replication": "rolreplication",
+                  "bypassrls": "rolbypassrls"}
+    # Their stored values are lists of identifiers
+    LISTS = ("search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries")
+    GRANTEE = "case grantee when 0 then 'public' else grantee::regrole::text end"
+    GRANT_OPTION = "case when is_grantable then ' with grant option' end"
+
+
+    def assignment(setting: str) -> str:
+        key, _, value = setting.partition("=")
+        if key not in LISTS:
+            return f"{name(key)} = {text(value)}"
+        items = [quoted.replace('""', '"') or plain for quoted, plain in re.findall(r'"((?:[^"]|"")*)"|([^\s,]+)', value)]
+        return f"{name(key)} = {', '.join(map(text, items or ['']))}"
+
+
+    def role_statements(source: Source, role: Json) -> list[str]:
+        """Returns the statements that give an existing role everything but its password."""
+        quoted, oid = name(role["rolname"]), role["oid"]
+        role = role | {"rolcanlogin": role["rolcanlogin"] or role["rolname"] in source.state.get("logins", [])}
+        flags = " ".join(("" if role[column] else "no") + flag for flag, column in ATTRIBUTES.items())
+        expiry = f"valid until {text(role['rolvaliduntil'])}" if role["rolvaliduntil"] else ""
+        # Patroni logs in as postgres
+        statements = [] if role["rolname"] == "postgres" else [
+            f"alter role {quoted} {flags} connection limit {role['rolconnlimit']} {expiry}"]
+        for group, member in role["groups"] or []:
+            options = [f"{option} {member[f'{option}_option']}" for option in ("admin", "inherit", "set")
+                       if f"{option}_option" in member]
+            statements.append(f"grant {group} to {quoted} with {', '.join(options)}")
+        statements += [f"alter role {quoted} set {assignment(setting)}" for setting in role["settings"] or []]
+        if source.major >= 15:
+            statements += source.main.column(
+                f"select format('grant %s on parameter %I to %s%s', privilege_type, parname, {GRANTEE}, {GRANT_OPTION}) "
+                f"from pg_parameter_acl, aclexplode(paracl) where grantee = {oid} order by 1")
+        return statements
+
+
+    def read_roles(source: Source) -> list[Json]:
+        return source.main.column(f"""select to_jsonb(role) from (select oid, rolname, rolpassword, rolconnlimit,
+            rolvaliduntil, {", ".join(ATTRIBUTES.values())}, shobj_description(oid, 'pg_authid') as comment,
+            (select setconfig from pg_db_role_setting where setrole = a.oid and setdatabase = 0) as settings,
+            (select jsonb_agg(jsonb_build_array(roleid::regrole::text, to_jsonb(m)) order by roleid, admin_option)
+             from pg_auth_members m where member = a.oid) as groups
+            from pg_authid a where rolname !~ '^pg_' and rolname <> '{OWN}') role""")
+
+
+    def copy_roles(source: Source, target: Server, managed: set[str], parent: str = "") -> None:
+        """New roles become members of `parent`. The credentials Secret has the passwords of the `managed` ones."""
+        roles, existing = read_roles(source), target.roles()
+        statements = [f"create role {name(role['rolname'])} {parent and f'in role {parent}'}"
+                      for role in roles if role["rolname"] not in existing]
+        for role in roles:
+            statements += role_statements(source, role)
+            if role["rolname"] not in managed:
+                statements += [f"alter role {name(role['rolname'])} password {text(role['rolpassword'])}",
+                               f"comment on role {name(role['rolname'])} is {text(role['comment'])}"]
+        target.main.run(*statements)
+
+
+    def database_statements(source: Server, database: str) -> list[str]:
+        quoted, row = name(database), f"pg_database d where datname = {text(database)}"
+        statements: list[str] = source.main.value(f"""select array[
+            format('alter database %I owner to %s', datname, datdba::regrole),
+            format('alter database %I connection limit %s is_template %s', datname, datconnlimit, datistemplate::text),
+            format('comment on database %I is %L', datname, shobj_description(oid, 'pg_database')),
+            format('revoke all on database %I from public, %s', datname, datdba::regrole)] from {row}""")
+        statements += source.main.column(
+            f"select format('grant %s on database %I to %s%s', privilege_type, datname, {GRANTEE}, {GRANT_OPTION}) from "
+            f"(select datname, coalesce(datacl, acldefault('d', datdba)) acl from {row}) d, aclexplode(acl) order by 1")
+        for role, settings in source.main.rows(
+                "select nullif(setrole, 0)::regrole::text, setconfig from pg_db_role_setting "
+                f"where setdatabase = (select oid from {row}) order by 1"):
+            scope = f"role {role} in database" if role else "database"
+            statements += [f"alter {scope} {quoted} set {assignment(setting)}" for setting in settings]
+        return statements
+
+
+    def fingerprints(source: Source) -> dict[str, str]:
+        """Summarises the objects whose changes fire no event trigger."""
+        objects = {f"the role {role['rolname']}": role_statements(source, role) for role in read_roles(source)}
+        for oid, database in source.main.rows("select oid, datname from pg_database where datname !~ '^template[01]$'"):
+            objects[f"the database {database}"] = [oid, *database_statements(source, database)]
+        return {key: hashlib.sha256(repr(statements).encode()).hexdigest()[:16] for key, statements in objects.items()}
+
+
+    def locale(server: Server, database: str) -> str:
+        """Returns the options of CREATE DATABASE that give the same encoding and sort order."""
+        row, encoding = server.main.rows("select to_jsonb(d), pg_encoding_to_char(encoding) from pg_database d "
+                                         f"where datname = {text(database)}")[0]
+        options = {"encoding": encoding, "lc_collate": row["datcollate"], "lc_ctype": row["datctype"]}
+        provider = {"i": "icu", "b": "builtin"}.get(row.get("datlocprovider"))
+        if provider:
+            options |= {"locale_provider": provider, f"{provider}_locale": row.get("datlocale") or row["daticulocale"]}
+            options |= {"icu_rules": row["daticurules"]} if row.get("daticurules") else {}
+        elif not re.match(r"C\b|POSIX", row["datcollate"]) and server[database].value("select 'B'::text < 'a'"):
+            options["lc_collate"] = "C"  # musl, as in the Alpine images, ignores the locale's order
+        return " ".join(f"{key} {text(value)}" for key, value in options.items())
+
+
+    def drop_database(target: Server, database: str) -> None:
+        target.disconnect(database)
+        if target.main.value(f"select datistemplate from pg_database where datname = {text(database)}"):
+            target.main.run(f"alter database {name(database)} is_template false")
+        target.main.run(f"drop database if exists {name(database)} with (force)")
+
+
+    def create_new(target: Server, options: str) -> None:
+        for database in NEW, OLD:
+            drop_database(target, database)
+        target.main.run(f"create database {NEW} template template0 {options}")
+
+
+    def install_new(target: Server, database: str, statements: list[str]) -> None:
+        """Replaces a database in one transaction, because Patroni cannot do without the database postgres."""
+        for session in NEW, database:
+            target.disconnect(session)
+        swap = [f"alter database {NEW} rename to {name(database)}", *statements]
+        if database in target.databases():
+            swap[:0] = [f"select pg_terminate_backend(pid) from pg_stat_activity where datname = {text(database)}",
+                        f"alter database {name(database)} rename to {OLD}"]
+        while True:
+            try:
+                target.main.run(*swap)
+                return drop_database(target, OLD)
+            except psycopg2.errors.ObjectInUse:  # A session has started in between
+                time.sleep(0.1)
+
+
+    def copy_database(source: Server, target: Server, database: str, options: list[str]) -> None:
+        create_new(target, locale(source, database))
+        transfer(source, target, (database, NEW), options)
+        install_new(target, database, database_statements(source, database))
+
+
+    def copy_default_locale(source: Server, target: Server) -> None:
+        """Gives later databases the source's locale. As in pg_upgrade, that is safe because the templates have no data."""
+        create_new(target, locale(source, "template1"))
+        source.disconnect("template1")  # A session there would block the source's CREATE DATABASE
+        columns = target.main.value("select string_agg(attname, ', ') from pg_attribute where attrelid = "
+                                    "'pg_database'::regclass and attname ~ 'encoding|coll|ctype|loc|icu'")
+        target.main.run(f"update pg_database set ({columns}) = (select {columns} from pg_database where datname = '{NEW}') "
+                        "where datname in ('template0', 'template1')",
+                        "update pg_database set datcollversion = null where datname = 'template0'")
+        drop_database(target, NEW)
+  import_check.py: |
+    """Checks the source before anything changes, and rehearses the copy of its schema on a temporary server."""
+    import subprocess
+    import tempfile
+    from collections.abc import Iterator
+    from contextlib import closing, contextmanager
+
+    import psycopg2
+
+    import import_catalog as catalog
+    from import_follow import obstacles
+    from import_report import REQUEST, Refusal, adopt_secret, hazard, listed, say, size
+    from import_server import OWN, Server, text, use_programs
+    from import_source import KEEP_SIZE, SYNC_WORKERS, Source, assignments, given_user
+    from import_target import CLOSED, MEMBER_ROLES, total_size
+
+    OLDEST, OLDEST_FOLLOWED = 10, 13  # Older servers cannot limit the WAL that a slot retains
+    DATA_SHARE = 0.6  # The template gives up to three eighths of a volume to WAL
+    STOP_WRITES = "--stop-writes # copies everything in --finish-import, while the application waits"
+    BEHAVIOUR = ("timezone", "datestyle", "intervalstyle", "lc_monetary", "lc_numeric", "lc_time", "search_path",
+                 "default_text_search_config", "bytea_output", "standard_conforming_strings")
+    LIMITS = {"max_connections": 110, "max_locks_per_transaction": 64, "max_prepared_transactions": 0}
+    REMOTE_CLIENTS = f"""pg_stat_activity join pg_stat_ssl using (pid) where backend_type = 'client backend'
+        and client_addr is not null and not client_addr <<= '127.0.0.0/8' and client_addr <> '::1'
+        and application_name <> '{OWN}'"""
+
+
+    def check_server(source: Source) -> None:
+        version = int(REQUEST["PARAMETER_version"])
+        if not OLDEST <= source.major <= version:
+            raise Refusal(f"it runs PostgreSQL {source.major}, but version={version} imports only {OLDEST} to {version}: "
+                          "use a dump, or a later version")
+        if source.main.value("select pg_is_in_recovery()"):
+            raise Refusal("it is a standby: import its primary")
+        if rival := source.rival():
+            raise Refusal(rival)
+        if not REQUEST["SOURCE_ADDRESS"]:
+            identities = set()
+            for _ in range(12):
+                with closing((session := source.connect(source.login["dbname"])).connection):
+                    identities.add(session.value("select pg_postmaster_start_time()"))
+            if len(identities) > 1:
+                raise Refusal("its address leads to several servers, whose data can differ: name one pod")
+        closed = source.main.column("select datname from pg_database where not datallowconn and datname <> 'template0'")
+        if closed:
+            raise Refusal(f"the databases {listed(closed)} allow no connections: allow them, or drop those databases")
+        if not source.main.value("select true from pg_hba_file_rules where type ~ '^host' and auth_method <> 'reject' "
+                                 f"and user_name && '{{all,{OWN}}}' and 'all' = any(database)"):
+            raise Refusal(f"its pg_hba.conf would reject the import: add a line for all databases and the user {OWN}")
+        if REQUEST["PARAMETER_extensions"]:
+            raise Refusal("the import brings the source's extensions: add --set extensions afterwards")
+
+
+    def adopt_logins(source: Source) -> None:
+        """The credentials Secret sets two passwords. They must be those that the application knows."""
+        user, roles = given_user(), source.roles()
+        if user == "postgres" and source.password:
+            adopt_secret("admin-password", source.password)
+            say(f"stead.dev/effect: secret/{REQUEST['NAME']}-credentials: admin-password is the source's password")
+        if user != "postgres" and user in (REQUEST["ENV_POSTGRES_USER"], REQUEST["SECRET_username"]) and source.password:
+            adopt_secret("username", user)
+            adopt_secret("password", source.password)
+            say(f"stead.dev/effect: secret/{REQUEST['NAME']}-credentials: username and password are the source's")
+        elif REQUEST["SECRET_username"] in roles:
+            adopt_secret("username", f"stead_{REQUEST['SECRET_username']}")
+        database = REQUEST["SOURCE_DATABASE"] or REQUEST["ENV_POSTGRES_DB"] or user
+        if database != "postgres" and not database.startswith("pg_") and database in source.databases():
+            adopt_secret("database", database)
+
+
+    def check_roles(source: Source) -> None:
+        if clashing := sorted({*MEMBER_ROLES, CLOSED} & set(source.roles())):
+            hazard(f"the new database needs the role names {listed(clashing)} itself: rename them in the source")
+        if given_user() != "postgres" and source.main.value(
+                "select not rolsuper or rolcanlogin and rolpassword is not null from pg_authid where rolname = 'postgres'"):
+            hazard("the role postgres would get another password or more privileges: import as postgres, or rename it")
+        logins = (f"select rolname from pg_authid where rolcanlogin and rolname not in "
+                  f"('postgres', {text(REQUEST['SECRET_username'])})")
+        if weak := source.main.column(f"{logins} and (rolpassword like 'md5%' or rolpassword is null and oid in "
+                                      f"(select usesysid from {REMOTE_CLIENTS})) order by 1"):
+            hazard(f"the roles {listed(weak)} have an MD5 password or none, and could not log in: in the source, run "
+                   "SET password_encryption = 'scram-sha-256', and ALTER ROLE … PASSWORD with their passwords")
+        if source.main.value("select true from pg_db_role_setting s left join pg_database d on d.oid = setdatabase, "
+                             "unnest(setconfig) setting where coalesce(datname, 'postgres') = 'postgres' and (setrole = 0 "
+                             "or pg_get_userbyid(setrole) = 'postgres') and setting ~ '^default_transaction_(iso|read)' "
+                             "union select true from pg_settings where name = 'default_transaction_isolation' "
+                             "and reset_val <> boot_val and current_database() = 'postgres'"):
+            hazard("default_transaction_isolation or default_transaction_read_only would also apply to Patroni: set it "
+                   "only for roles and databases other than postgres")
+
+
+    def check_tls(source: Source) -> None:
+        if REQUEST["PARAMETER_plaintext"] == "true" or REQUEST["GIVEN_plaintext"]:
+            return
+        clients = source.main.column("select distinct usename || ' at ' || host(client_addr) "
+                                     f"from {REMOTE_CLIENTS} and not ssl")
+        if clients or source.main.value("show ssl") == "off":
+            hazard(f"the source's clients connect without TLS{f' ({listed(clients)})' if clients else ''}, which the new "
+                   "database requires",
+                   "--set plaintext=true # accepts them as they are",
+                   "--set plaintext=false # requires TLS, which psql and JDBC use unless they have sslmode=disable")
+
+
+    def check_space(source: Source) -> None:
+        data, volume = total_size(source), int(REQUEST["SIZE_BYTES"])
+        if (needed := int(data / DATA_SHARE)) > volume:
+            hazard(f"the source's {size(data)} and their WAL do not fit into {size(volume)}",
+                   f"--size {-(-needed // 2**30)}Gi # makes the volumes large enough")
+
+
+    def check_replication(source: Source) -> None:
+        problems = [found for database in source.databases() for found in obstacles(source[database], database)]
+        if source.major < OLDEST_FOLLOWED or source.fixed_settings([KEEP_SIZE]):
+            problems.append(f"the source's {KEEP_SIZE} cannot be set, so an abandoned import could fill its disk")
+        for problem in problems:
+            hazard(problem, *([STOP_WRITES] if problem == problems[-1] else []))
+        if missing := source.missing_settings():
+            need = f"the source needs {assignments(missing)} before its writes can be followed"
+            if not source.can_restart():
+                hazard(f"{need}: set that, and restart it with its data on a volume", STOP_WRITES)
+            elif not REQUEST["RESTART_SOURCE"]:
+                hazard(need, "--restart-source # sets that, and restarts the source once", STOP_WRITES)
+            else:
+                say(f"stead.dev/effect: {REQUEST['SOURCE']}: it restarts once, with {assignments(missing)}")
+
+
+    def check_extensions(source: Source, rehearsal: Server) -> bool:
+        """Returns whether the new database has them all."""
+        # pg_dump and logical replication do not copy the tables of these two
+        available = set(rehearsal.main.column("select name from pg_available_extensions")) - {"timescaledb", "citus"}
+        used = {found for database in source.databases()
+                for found in source[database].column("select extname from pg_extension")}
+        if missing := sorted(used - available):
+            hazard(f"the extensions {listed(missing)} cannot be imported: drop them, or use an --image that has them")
+        return not missing
+
+
+    @contextmanager
+    def temporary_server() -> Iterator[Server]:
+        with tempfile.TemporaryDirectory() as data:
+            libraries = REQUEST["SETTING_shared_preload_libraries"] or "pg_stat_statements"
+            subprocess.run(["initdb", "--no-sync", "-Atrust", "-Upostgres", "-EUTF8", "--locale=C.UTF-8", data],
+                           stdout=subprocess.DEVNULL, check=True)
+            with open(f"{data}/postgresql.conf", "a") as file:
+                print(f"listen_addresses = ''\nunix_socket_directories = '{data}'\nfsync = off\nshared_buffers = 16MB\n"
+                      f"shared_preload_libraries = {text(libraries)}", file=file)
+            control = ["pg_ctl", "--silent", "-D", data, f"--log={data}/log"]
+            subprocess.run([*control, "start"], check=True)
+            try:
+                yield Server({"host": data, "user": "postgres", "dbname": "template1"})
+            finally:
+                subprocess.run([*control, "stop", "--mode=immediate"], check=True)
+
+
+    def adopt_settings(source: Source, rehearsal: Server) -> None:
+        """Keeps the settings that change the results of queries, and the limits that the application may need."""
+        query = "select lower(name), reset_val from pg_settings"
+        defaults, found = dict(rehearsal.main.rows(query)), dict(source["template1"].rows(query))
+        source.disconnect("template1")
+        settings = {key: found[key] for key in BEHAVIOUR if found[key] != defaults[key]}
+        rehearsal.main.run(*(f"select set_config({text(key)}, {text(value)}, true)" for key, value in settings.items()))
+        settings |= {key: found[key] for key, default in LIMITS.items() if int(found[key]) > default}
+        workers = len(source.databases()) + SYNC_WORKERS
+        if not REQUEST["STOP_WRITES"]:
+            # The launcher and parallel queries also need processes
+            needed = {"max_logical_replication_workers": workers, "max_worker_processes": workers + 4,
+                      "max_replication_slots": workers}
+            settings |= {key: count for key, count in needed.items() if count > int(defaults[key])}
+        for key, value in settings.items():
+            if key not in (given.lower().removeprefix("setting_") for given in REQUEST if REQUEST[given]):
+                say(f"stead.dev/setting: {key}={value}")
+
+
+    def rehearse(source: Source) -> None:
+        with temporary_server() as rehearsal:
+            if not check_extensions(source, rehearsal):
+                return
+            try:
+                catalog.copy_roles(source, rehearsal, set())
+                catalog.create_new(rehearsal, catalog.locale(source, "template1"))
+                for database in source.databases():
+                    catalog.copy_database(source, rehearsal, database, ["--schema-only"])
+                adopt_settings(source, rehearsal)
+            except (psycopg2.DataError, psycopg2.ProgrammingError, psycopg2.NotSupportedError) as error:
+                hazard(f"the new database rejects a locale or a setting of the source ({error.diag.message_primary}): "
+                       "change it there, or use an --image that has it")
+
+
+    def check() -> None:
+        use_programs(REQUEST["PARAMETER_version"])
+        source = Source([OWN, given_user()])
+        check_server(source)
+        if source.main.value("select true from pg_subscription where subenabled"):
+            hazard("the source has a subscription, whose writes would continue after the import: disable it first")
+        adopt_logins(source)
+        check_roles(source)
+        check_space(source)
+        rehearse(source)
+        check_tls(source)
+        if not REQUEST["STOP_WRITES"]:
+            check_replication(source)
+  import_compare.py: |
+    """Compares the rows of both servers, while the source accepts writes."""
+    import time
+    from collections.abc import Callable
+
+    from import_report import say, stopped
+    from import_server import OWN_TABLE, RELATIONS, Server, Session
+
+    ATTEMPTS, PROGRESS_INTERVAL = 3, 5
+    COLUMNS = """(select string_agg(quote_ident(attname), ', ' order by attnum) from pg_attribute
+        where attrelid = c.oid and attnum > 0 and not attisdropped and {})"""
+    IN_KEY = "attnum = any((select indkey from pg_index where indrelid = c.oid and indisprimary)::int2[])"
+    TABLES = f"""select label, {COLUMNS.format("true")}, {COLUMNS.format(IN_KEY)} from {RELATIONS}
+        where {OWN_TABLE} and c.relpersistence = 'p' order by 1"""
+    OLDEST_TRANSACTION = "select txid_snapshot_xmin(txid_current_snapshot()) % 4294967296"
+
+
+    def checksum(columns: str) -> str:
+        return f"('x' || left(md5(row({columns})::text), 15))::bit(60)::bigint"
+
+
+    class Table:
+        def __init__(self, label: str, columns: str | None, key: str | None) -> None:
+            self.label, self.row, self.key = label, checksum(columns or ""), checksum(key or columns or "")
+
+        def digest(self, session: Session, ignored: list[int]) -> tuple[int, int]:
+            keys = ",".join(map(str, ignored))
+            condition = f"not exists (select from unnest('{{{keys}}}'::bigint[]) stead_key where stead_key = {self.key})"
+            count, total = session.rows(f"select count(*), sum({self.row}) from only {self.label} "
+                                        f"where {condition if ignored else 'true'}")[0]
+            return count, total
+
+        def touched(self, session: Session, column: str, since: int) -> list[int]:
+            return session.column(f"select {self.key} from only {self.label} where age({column}) <= age('{since}'::xid)")
+
+        def live_digests(self, source: Session, target: Session, catch_up: Callable[[], object]) -> list[tuple[int, int]]:
+            """The target's snapshot is the later one, so this ignores the rows that have changed between the two."""
+            source_since, target_since = source.value(OLDEST_TRANSACTION), target.value(OLDEST_TRANSACTION)
+            with source.snapshot():
+                catch_up()
+                with target.snapshot():
+                    ignored = self.touched(target, "xmin", target_since) + self.touched(source, "xmax", source_since)
+                    return [self.digest(source, ignored), self.digest(target, ignored)]
+
+
+    def compare(source: Server, target: Server, database: str, catch_up: Callable[[], object]) -> None:
+        tables, due = source[database].rows(TABLES), time.monotonic() + PROGRESS_INTERVAL
+        say(f"comparing the tables of the database {database}")
+        # `catch_up` uses the shared sessions
+        original, copy = source.connect(database), target.connect(database)
+        for index, table in enumerate(Table(*row) for row in tables):
+            if time.monotonic() > due:
+                say(f"compared {index} of {len(tables)} tables of the database {database}")
+                due = time.monotonic() + PROGRESS_INTERVAL
+            digests = [table.digest(original, []), table.digest(copy, [])]
+            for _ in range(ATTEMPTS):
+                if digests[0] != digests[1]:
+                    digests = table.live_digests(original, copy, catch_up)
+            if digests[0] != digests[1]:
+                raise stopped(f"the rows of {table.label} in the database {database} differ from their copy "
+                              f"({digests[0][0]} and {digests[1][0]} rows)")
+        for session in original, copy:
+            session.connection.close()
+  import_follow.py: |
+    """Copies the tables and follows their writes, with a subscription in each database."""
+    import os
+    import secrets
+    import time
+    from collections.abc import Callable
+    from pathlib import Path
+
+    import psycopg2
+
+    import import_catalog as catalog
+    from import_report import REQUEST, Refusal, listed, say, size, stopped
+    from import_server import OWN, OWN_TABLE, RELATIONS, Session, text
+    from import_source import Source
+    from import_target import Target, total_size
+
+    PUBLISHED = f"{RELATIONS} where {OWN_TABLE} and c.relpersistence = 'p'"
+    HAS_KEY = """exists (select from pg_index where indrelid = c.oid and indimmediate and indisvalid
+        and case c.relreplident when 'i' then indisreplident else indisprimary end)"""
+    # After a failover, the source needs this long to notice that the former primary's connection is dead
+    SENDER_TIMEOUT = 20
+    PATIENCE = 2 * SENDER_TIMEOUT
+    PROGRESS_INTERVAL = 5
+
+
+    def obstacles(session: Session, database: str) -> list[str]:
+        """Returns a sentence for each kind of table that logical replication cannot follow."""
+        keyless = session.column(f"select label from {PUBLISHED} and (c.relreplident = 'n' or c.relreplident <> 'f' "
+                                 f"and not {HAS_KEY}) order by 1")
+        incomparable = []
+        for table in session.column(f"select label from {PUBLISHED} and c.relreplident = 'f' and not {HAS_KEY} order by 1"):
+            try:
+                session.run(f"explain select distinct * from only {table}")
+            except (psycopg2.errors.UndefinedFunction, psycopg2.errors.SyntaxError):
+                incomparable.append(table)
+        triggered = session.column(f"select label from {PUBLISHED} and exists (select from pg_trigger "
+                                   "where tgrelid = c.oid and tgenabled in ('A', 'R')) order by 1")
+        kinds = [
+            (keyless, "add a primary key that is not deferrable, or run ALTER TABLE … REPLICA IDENTITY FULL"),
+            (incomparable, "a type such as json has no equality, so add a primary key"),
+            (triggered, "an ALWAYS or REPLICA trigger would fire again, so run ALTER TABLE … ENABLE TRIGGER"),
+        ]
+        return [f"writes to {listed(tables)} in the database {database} cannot be followed: {cause}"
+                for tables, cause in kinds if tables]
+
+
+    class Follower:
+        def __init__(self, source: Source, target: Target) -> None:
+            self.source, self.target = source, target
+            self.databases: list[str] = target.state["databases"]
+            self.errors: int | None = None
+            self.failing_since: float | None = None
+
+        def connection(self, database: str) -> str:
+            """A pod's name outlasts its address, but resolves only while it is Ready."""
+            hosts = dict.fromkeys(filter(None, [REQUEST["SOURCE_HOST"], REQUEST["SOURCE_ADDRESS"]]))
+            return text(self.source.dsn(database, host=",".join(hosts), password=self.source.password,
+                                        options=f"-c wal_sender_timeout={SENDER_TIMEOUT}s"))
+
+        def subscribe(self) -> None:
+            subscribed = self.target.subscriptions()
+            for index, database in enumerate(self.databases):
+                if database not in subscribed:
+                    say(f"copying the schema of the database {database}")
+                    self.add(database, f"{OWN}_{REQUEST['ID']}_{index}")
+
+        def add(self, database: str, slot: str) -> None:
+            source = self.source
+            source.drop_slots(f"slot_name = '{slot}'")
+            source.unwatch(database)
+            source[database].run(Path(__file__).with_name("import_watch.sql").read_text())
+            if source.main.value("select true from pg_stat_activity where backend_xid is not null "
+                                 "and xact_start < now() - interval '2s'"):
+                say("waiting for the source's running transactions to end")
+            # This waits for the transactions that began before the event triggers existed
+            source[database].run(f"select pg_create_logical_replication_slot('{slot}', 'pgoutput')")
+            if found := obstacles(source[database], database):
+                raise Refusal(found[0])
+            for table in source[database].column(f"select label from {PUBLISHED}"):
+                source[database].run(f"alter publication {OWN} add table only {table}")
+            catalog.copy_database(source, self.target, database, ["--schema-only"])
+            # With the default of synchronous_commit, the source would discard changes that the next primary may lack
+            self.target[database].run(
+                f"create schema {OWN}", f"create table {OWN}.marker (id int primary key, token text)",
+                f"create subscription {slot} connection {self.connection(database)} publication {OWN} "
+                "with (create_slot = false, synchronous_commit = on, run_as_owner = true)")
+
+        def update_connections(self) -> None:
+            for database, subscription in self.target.subscriptions().items():
+                if self.target.main.value(f"select subconninfo <> {self.connection(database)} from pg_subscription "
+                                          f"where subname = '{subscription}'"):
+                    self.target[database].run(f"alter subscription {subscription} connection {self.connection(database)}")
+
+        def senders(self) -> list[str]:
+            """Identifies the connections that consume the source's changes."""
+            return self.source.main.column("select concat_ws(' ', slot_name, active_pid) from pg_replication_slots "
+                                           f"where slot_name ~ '^{OWN}_' order by 1")
+
+        def check(self) -> None:
+            """Fails if the target can no longer become equal to the source."""
+            before, now = self.target.state["fingerprints"], catalog.fingerprints(self.source)
+            if changed := sorted(key for key in before | now if before.get(key) != now.get(key)):
+                raise stopped(f"{listed(changed)} changed during the import")
+            for database, slot in self.target.subscriptions().items():
+                if self.source.main.value("select wal_status from pg_replication_slots "
+                                          f"where slot_name = '{slot}'") in (None, "lost"):
+                    raise stopped("it has discarded changes that were not copied yet, so that its disk does not fill")
+                if change := self.source[database].value(f"table {OWN}.changes limit 1"):
+                    raise stopped(f"the schema of the database {database} changed during the import ({change})")
+
+        def check_errors(self, patience: float = PATIENCE) -> None:
+            errors = self.target.main.value("select sum(apply_error_count + sync_error_count) "
+                                            "from pg_stat_subscription_stats")
+            is_failing, self.errors = self.errors not in (None, errors), errors
+            self.failing_since = (self.failing_since or time.monotonic()) if is_failing else None
+            if self.failing_since and time.monotonic() - self.failing_since > patience:
+                logs = REQUEST["COMMAND"].replace(f"new postgres {REQUEST['NAME']}", f"logs {os.uname().nodename}")
+                raise Refusal(f"replication keeps failing: `{logs} -c postgres` shows why")
+
+        def wait(self, is_done: Callable[[], bool], progress: Callable[[], str]) -> None:
+            start = time.monotonic()
+            due = start + 1
+            while not is_done():
+                if time.monotonic() > due:
+                    self.check()
+                    self.check_errors()
+                    say(progress())
+                    due = time.monotonic() + PROGRESS_INTERVAL
+                time.sleep(min(0.005 + (time.monotonic() - start) / 20, 1))
+
+        def count_tables(self, condition: str) -> int:
+            query = f"select count(*) from pg_subscription_rel where srrelid <> '{OWN}.marker'::regclass and {condition}"
+            return sum(self.target[database].value(query) for database in self.databases)
+
+        def wait_for_copy(self) -> None:
+            def is_done() -> bool:
+                return not any(self.target[database].value("select true from pg_subscription_rel where srsubstate <> 'r'")
+                               for database in self.databases)
+
+            def progress() -> str:
+                ready = self.count_tables("srsubstate = 'r'")
+                return (f"copied {ready} of {self.count_tables('true')} tables, "
+                        f"{size(total_size(self.target))} of about {size(total_size(self.source))}")
+
+            self.wait(is_done, progress)
+
+        def catch_up(self, databases: list[str], limit: float = float("inf")) -> float:
+            """Waits until the target has every commit that precedes this call, and returns the seconds that it took."""
+            token, start, behind = secrets.token_hex(8), time.monotonic(), list(databases)
+            for database in databases:
+                self.source[database].run(f"update {OWN}.marker set token = '{token}'")
+
+            def is_done() -> bool:
+                while behind and self.target[behind[-1]].value(f"select token from {OWN}.marker") == token:
+                    behind.pop()
+                if behind and time.monotonic() - start > limit:
+                    raise Refusal(f"its last writes did not arrive within {limit} s: run this command again")
+                return not behind
+
+            def progress() -> str:
+                lag = self.source.main.value("select max(pg_current_wal_lsn() - confirmed_flush_lsn) "
+                                             f"from pg_replication_slots where slot_name ~ '^{OWN}_'")
+                return f"catching up with {size(int(lag or 0))} of the source's WAL"
+
+            self.wait(is_done, progress)
+            return time.monotonic() - start
+  import_report.py: |
+    """The exchange with `stead new`, which templates/README.md describes."""
+    import base64
+    import sys
+    from collections import defaultdict
+    from collections.abc import Sequence
+
+    REQUEST: dict[str, str] = defaultdict(str)
+    MAX_LISTED = 8
+
+
+    class Refusal(Exception):
+        """Stops the command."""
+
+
+    class Unstarted(Refusal):
+        """Stops the command before it has changed either server."""
+
+
+    class Retry(Exception):
+        """Requests another run."""
+
+
+    def read_request() -> None:
+        for entry in sys.stdin.buffer.read().decode().split("\0"):
+            key, _, value = entry.partition("=")
+            REQUEST[key] = value
+
+
+    def say(message: object) -> None:
+        """Prints one line. It fails once the command has exited, which ends this program too."""
+        print(" ".join(str(message).split()), flush=True)
+
+
+    def hazard(message: str, *choices: str) -> None:
+        say(f"stead.dev/hazard: {message}")
+        for choice in choices:
+            say(f"stead.dev/choice: {choice}")
+
+
+    def adopt_secret(key: str, value: str) -> None:
+        REQUEST[f"SECRET_{key}"] = value
+        say(f"stead.dev/secret: {key}={base64.b64encode(value.encode()).decode()}")
+
+
+    def command(flags: str) -> str:
+        return f"`{REQUEST['COMMAND']} {flags}`"
+
+
+    def stopped(cause: str) -> Refusal:
+        return Refusal(f"{cause}: run {command('--cancel-import')}, and import it again")
+
+
+    def listed(items: Sequence[str]) -> str:
+        rest = len(items) - MAX_LISTED
+        return ", ".join(items[:MAX_LISTED]) + (f" and {rest} more" if rest > 0 else "")
+
+
+    def size(count: int) -> str:
+        return f"{count / 2**30:.1f}Gi" if count >= 2**30 else f"{-(-count // 2**20)}Mi"
+  import_rest.py: |
+    """Copies what logical replication leaves out."""
+    import time
+
+    import psycopg2
+
+    from import_report import say
+    from import_server import OWN_TABLE, RELATIONS, Server, Session, text, transfer
+
+    BATCH = 200
+    # Unlogged tables, and the rows that users have added to the tables of extensions
+    UNPUBLISHED = f"""select label, '' from {RELATIONS} where {OWN_TABLE} and c.relpersistence = 'u'
+        union all select label, condition from {RELATIONS}, pg_extension, unnest(extconfig, extcondition) t(id, condition)
+        where c.oid = id and c.relkind = 'r'"""
+    # Each view follows those that it reads, also through plain views
+    MATERIALISED = f"""with recursive depths(id, depth) as (
+        select oid, 0 from pg_class where relkind = 'm'
+        union select ev_class, depth + 1 from depths join pg_depend on refobjid = id and refclassid = 'pg_class'::regclass
+            and classid = 'pg_rewrite'::regclass join pg_rewrite r on r.oid = objid and ev_class <> id where depth < 100)
+        select label from {RELATIONS}, depths where id = c.oid and c.relkind = 'm' and c.relispopulated
+        group by label order by max(depth), label"""
+
+
+    def copy_sequences(source: Session, target: Session) -> None:
+        sequences = source.column(f"select label from {RELATIONS} where c.relkind = 'S'")
+        for start in range(0, len(sequences), BATCH):
+            values = source.rows(" union all ".join(f"select {text(label)}, last_value, is_called from {label}"
+                                                    for label in sequences[start:start + BATCH]))
+            target.run(*(f"select setval(to_regclass({text(label)}), {value}, {is_called})"
+                         for label, value, is_called in values))
+
+
+    def copy_unpublished(source: Server, target: Server, database: str) -> None:
+        """Replaces the large objects and the unpublished tables, which an interrupted attempt may have copied."""
+        tables = source[database].rows(UNPUBLISHED)
+        target[database].run(*(f"delete from only {label} {condition}" for label, condition in tables))
+        # Each holds a lock until the commit
+        while target[database].column(f"select lo_unlink(oid) from pg_largeobject_metadata limit {BATCH}"):
+            pass
+        if tables or source[database].value("select true from pg_largeobject_metadata limit 1"):
+            say(f"copying the large objects and unlogged tables of the database {database}")
+            selection = [f"--table={label}" for label, _ in tables] or ["--exclude-schema=*"]
+            transfer(source, target, (database, database), ["--data-only", "--large-objects", *selection])
+
+
+    def refresh_views(source: Server, target: Server, databases: list[str], has_clients: bool = False) -> float:
+        """Refreshes the materialised views that have data in the source, and returns the seconds that it took."""
+        start = time.monotonic()
+        for database in databases:
+            for view in source[database].column(MATERIALISED):
+                say(f"refreshing the materialised view {view} in the database {database}")
+                session = target[database]
+                # The session's own settings would change the results
+                session.run("reset timezone; reset datestyle; reset intervalstyle; reset lc_monetary; reset search_path; "
+                            "reset bytea_output; reset extra_float_digits")
+                try:
+                    session.run(f"refresh materialized view {'concurrently' if has_clients else ''} {view}")
+                except psycopg2.errors.ObjectNotInPrerequisiteState:  # CONCURRENTLY needs a unique index
+                    session.run(f"refresh materialized view {view}")
+                except psycopg2.errors.UndefinedTable:
+                    if not has_clients:  # A client may have dropped it
+                        raise
+                finally:
+                    target.disconnect(database)
+        return time.monotonic() - start
+  import_server.py: |
+    """Sessions and client programs for the source, the target, and the server of the rehearsal."""
+    import json
+    import os
+    import subprocess
+    import tempfile
+    from collections.abc import Iterator
+    from contextlib import contextmanager
+    from typing import Any
+
+    import psycopg2
+    from psycopg2.extensions import make_dsn
+
+    from import_report import Refusal, Retry
+
+    Json = dict[str, Any]
+    OWN = "stead_import"  # The name of everything that an import creates for itself
+    MAX_SESSIONS = 6
+    # Independent of the users' settings, values have the same text on both servers, no trigger fires, and no log has a
+    # password. A session of a lost node ends within a minute
+    SESSION = """set search_path = pg_catalog; set standard_conforming_strings = on; set datestyle = iso;
+        set timezone = utc; set intervalstyle = postgres; set extra_float_digits = 3; set bytea_output = hex;
+        set lc_monetary = 'C'; set statement_timeout = 0; set lock_timeout = 0; set idle_in_transaction_session_timeout = 0;
+        set default_transaction_read_only = off; set default_transaction_isolation = 'read committed';
+        set session_replication_role = replica; set log_statement = none; set log_min_error_statement = panic;
+        set log_min_duration_statement = -1; set pg_stat_statements.track = none;
+        set tcp_keepalives_idle = 10; set tcp_keepalives_interval = 5; set tcp_keepalives_count = 4;
+        select set_config(name, '0', false) from pg_settings where name ~ '^(idle_session|transaction)_timeout$'"""
+    PROGRAM_OPTIONS = "-c session_replication_role=replica -c default_transaction_read_only=off"
+    # The relations of users as `c`, with their quoted name as `label`
+    RELATIONS = f"""pg_class c join pg_namespace n on n.oid = c.relnamespace and n.nspname !~ '^pg_'
+        and n.nspname not in ('information_schema', '{OWN}'), format('%I.%I', n.nspname, c.relname) label"""
+    NOT_OF_EXTENSION = """not exists (
+        select from pg_depend where classid = 'pg_class'::regclass and objid = c.oid and deptype = 'e')"""
+    OWN_TABLE = f"c.relkind = 'r' and {NOT_OF_EXTENSION}"
+
+
+    def name(identifier: str) -> str:
+        return '"' + identifier.replace('"', '""') + '"'
+
+
+    def text(value: object) -> str:
+        return "null" if value is None else "'" + str(value).replace("'", "''") + "'"
+
+
+    class Session:
+        def __init__(self, dsn: str, password: str, commit: str) -> None:
+            self.connection = psycopg2.connect(dsn, password=password, client_encoding="UTF8")
+            self.connection.autocommit = True
+            self.run(f"{SESSION}; set synchronous_commit = {commit}")
+
+        def run(self, *statements: str) -> None:
+            """Runs the statements in one transaction."""
+            if statements:
+                self.connection.cursor().execute(";".join(statements))
+
+        def rows(self, query: str) -> list[Any]:
+            cursor = self.connection.cursor()
+            cursor.execute(query)
+            return list(cursor)
+
+        def column(self, query: str) -> list[Any]:
+            return [row[0] for row in self.rows(query)]
+
+        def value(self, query: str) -> Any:
+            return next(iter(self.column(query)), None)
+
+        @contextmanager
+        def snapshot(self) -> Iterator[None]:
+            self.run("begin isolation level repeatable read read only", "select")
+            try:
+                yield
+            finally:
+                self.run("rollback")
+
+
+    class Server:
+        """`server[database]` returns a session, and `main` one that is never closed to make room for others."""
+
+        commit = "on"
+
+        def __init__(self, login: dict[str, str], password: str = "") -> None:
+            self.login, self.password = {"connect_timeout": "10", "application_name": OWN, **login}, password
+            self.sessions: dict[str, Session] = {}
+            self.main = self.connect(login["dbname"])
+            self.major = int(self.main.value("show server_version_num")) // 10000
+
+        def dsn(self, database: str, **options: str) -> str:
+            dsn: str = make_dsn(**(self.login | {"dbname": database} | options))
+            return dsn
+
+        def connect(self, database: str) -> Session:
+            return Session(self.dsn(database), self.password, self.commit)
+
+        def __getitem__(self, database: str) -> Session:
+            # The most recently used session is the last
+            self.sessions[database] = self.sessions.pop(database) if database in self.sessions else self.connect(database)
+            if len(self.sessions) > MAX_SESSIONS:
+                self.disconnect(next(iter(self.sessions)))
+            return self.sessions[database]
+
+        def disconnect(self, database: str) -> None:
+            if session := self.sessions.pop(database, None):
+                session.connection.close()
+
+        def databases(self) -> list[str]:
+            return self.main.column("select datname from pg_database where datname not in "
+                                    f"('template0', 'template1', '{OWN}_new', '{OWN}_old') order by 1")
+
+        def roles(self) -> list[str]:
+            return self.main.column(f"select rolname from pg_roles where rolname !~ '^pg_' and rolname <> '{OWN}'")
+
+        def note(self, role: str) -> Json | None:
+            """Returns the state in a role's comment, where it commits with the changes that it describes."""
+            notes = self.main.column(f"select shobj_description(oid, 'pg_authid') from pg_roles where rolname = '{role}'")
+            return json.loads(notes[0] if (notes[0] or "").startswith("{") else "{}") if notes else None
+
+        def client(self, program: str, database: str, arguments: list[str], **streams: Any) -> "subprocess.Popen[bytes]":
+            environment = os.environ | {"PGPASSWORD": self.password, "PGOPTIONS": PROGRAM_OPTIONS}
+            return subprocess.Popen([program, "--no-password", f"--dbname={self.dsn(database)}", *arguments],
+                                    env=environment, **streams)
+
+
+    def write_note(role: str, note: Json) -> str:
+        return f"comment on role {role} is {text(json.dumps(note))}"
+
+
+    def use_programs(major: object) -> None:
+        """Selects the programs of the target's version, whose dumps it can restore."""
+        os.environ["PATH"] = f"/usr/lib/postgresql/{major}/bin:{os.environ['PATH']}"
+
+
+    def transfer(source: Server, target: Server, databases: tuple[str, str], options: list[str]) -> None:
+        """Restores a dump, without the objects that an import has added to the source."""
+        with tempfile.TemporaryDirectory() as directory, open(f"{directory}/errors", "w+", errors="replace") as errors:
+            dump = ["--format=custom", "--compress=0", "--no-subscriptions", f"--exclude-schema={OWN}", *options]
+            restore = ["--exit-on-error", "--no-tablespaces"]
+            if "--schema-only" in options:
+                file = f"{directory}/schema"
+                has_failed = source.client("pg_dump", databases[0], [*dump, "--file", file], stderr=errors).wait()
+                if not has_failed:
+                    entries = subprocess.check_output(["pg_restore", "--list", file]).splitlines(keepends=True)
+                    with open(f"{file}.list", "wb") as wanted:
+                        wanted.writelines(entry for entry in entries if not entry.endswith(f" {OWN}\n".encode()))
+                    restore += ["--use-list", f"{file}.list", file]
+                    has_failed = target.client("pg_restore", databases[1], restore, stderr=errors).wait()
+            else:
+                with source.client("pg_dump", databases[0], dump, stdout=subprocess.PIPE, stderr=errors) as reader:
+                    has_failed = target.client("pg_restore", databases[1], restore, stdin=reader.stdout,
+                                               stderr=errors).wait()
+                has_failed = has_failed or reader.returncode
+            if has_failed:
+                for server in source, target:  # These raise the error of a server that has restarted
+                    server.main.run("select")
+                errors.seek(0)
+                if not (message := errors.read(600)):
+                    raise Retry("the copy was interrupted")
+                raise Refusal(f"the database {databases[0]} cannot be copied to PostgreSQL {target.major}: {message}")
+  import_source.py: |
+    """The server that is imported. The comment of its role stead_import has the state of the import."""
+    import secrets
+    import subprocess
+    import time
+    from contextlib import suppress
+    from urllib.parse import parse_qsl
+
+    import psycopg2
+    from psycopg2.extensions import encrypt_password
+
+    from import_report import REQUEST, Refusal, Retry, stopped
+    from import_server import OWN, Json, Server, name, text, write_note
+
+    LOCK = 0x7374656164  # "stead"
+    KEEP_SIZE = "max_slot_wal_keep_size"
+    SYNC_WORKERS = 2
+
+
+    def given_user() -> str:
+        return REQUEST["SOURCE_USER"] or REQUEST["ENV_POSTGRES_USER"] or "postgres"
+
+
+    class Source(Server):
+        commit = "local"
+
+        def __init__(self, users: list[str]) -> None:
+            """Logs in as the first user that the server accepts."""
+            login = {"keepalives_idle": "10", "tcp_user_timeout": "30000", **dict(parse_qsl(REQUEST["SOURCE_QUERY"]))}
+            password = login.pop("password", "") or REQUEST["SOURCE_PASSWORD"] or REQUEST["ENV_POSTGRES_PASSWORD"]
+            host, port = REQUEST["SOURCE_ADDRESS"] or REQUEST["SOURCE_HOST"], REQUEST["SOURCE_PORT"]
+            login |= {"host": host, "port": port, "dbname": REQUEST["SOURCE_DATABASE"] or "postgres"}
+            is_up = ["pg_isready", "--quiet", "--timeout=10", f"--host={host}", f"--port={port}"]
+            if not host or subprocess.run(is_up).returncode:
+                raise Retry(f"{REQUEST['SOURCE']} does not accept connections: it must run, and its NetworkPolicy must "
+                            f"admit the pods of {REQUEST['NAME']}")
+            for user in users:
+                try:
+                    super().__init__(login | {"user": user}, password)
+                    break
+                except psycopg2.errors.InsufficientPrivilege:
+                    raise Refusal(f"{user} cannot read all roles and databases: use a superuser in the URL") from None
+                except psycopg2.OperationalError as error:
+                    failure = str(error).strip().splitlines()[0]
+            else:
+                if subprocess.run(is_up).returncode:
+                    raise Retry(failure)
+                raise Refusal(f"{failure}: give a superuser's current password in $STEAD_IMPORT_PASSWORD or in a URL")
+            self.state: Json = self.note(OWN) or {}
+
+        def lock(self) -> None:
+            if not self.main.value(f"select pg_try_advisory_lock({LOCK})"):
+                raise Retry("another command is working on this import")
+            self.state = self.note(OWN) or {}
+
+        def unlock(self) -> None:
+            self.main.run(f"select pg_advisory_unlock({LOCK})")
+
+        def is_claimed(self) -> bool:
+            return self.state.get("id") == REQUEST["ID"]
+
+        def save(self, *statements: str, **changes: object) -> None:
+            self.main.run(*statements, write_note(OWN, self.state | changes))
+            self.state |= changes
+
+        def rival(self) -> str | None:
+            """Returns why another import prevents this one. An abandoned one does not."""
+            if self.is_claimed() or self.note(OWN) is None:
+                return None
+            if "target" not in self.state:
+                return f"it has a role {OWN}, whose name the import needs: rename that role"
+            if self.state.get("opened"):
+                return f"it has been imported into {self.state['target']}, which has the current data"
+            if self.state.get("block") or self.main.value(f"select bool_or(active) from ({self.slots()}) slots"):
+                return f"{self.state['target']} is importing it: finish or cancel that import"
+            return None
+
+        def claim(self, target_id: int) -> None:
+            """Creates the login that still works when all others are blocked."""
+            if rival := self.rival():
+                raise stopped(rival)
+            if self.is_claimed():
+                return
+            if self.state:
+                self.release()
+            verifier = self.password and encrypt_password(self.password, OWN, self.main.connection, "scram-sha-256")
+            create = [] if self.state else [f"create role {OWN}"]
+            self.state = {"id": REQUEST["ID"], "target": f"{REQUEST['NAMESPACE']}/{REQUEST['NAME']}", "system": target_id}
+            self.save(*create, f"alter role {OWN} superuser login password {text(verifier or None)}")
+
+        def slots(self) -> str:
+            return ("select slot_name, active, active_pid from pg_replication_slots "
+                    f"where slot_name ~ '^{OWN}_|^pg_[0-9]+_sync_[0-9]+_{self.state['system'] % 2**64}$'")
+
+        def disk(self) -> tuple[int, str]:
+            """Returns the free bytes and the mount point of the file system with the WAL."""
+            self.main.run(f"create temporary table {OWN} (line text)", f"copy {OWN} from program 'df -Pk pg_wal/.'")
+            fields = self.main.column(f"table {OWN}")[-1].split(maxsplit=5)
+            self.main.run(f"drop table {OWN}")
+            return int(fields[3]) * 1024, fields[5]
+
+        def missing_settings(self) -> dict[str, str]:
+            """Returns the settings that logical replication needs, and that only a restart applies."""
+            missing = {} if self.main.value("show wal_level") == "logical" else {"wal_level": "logical"}
+            others = self.main.value(f"select count(*) from pg_replication_slots where slot_name !~ '^{OWN}_|_sync_'")
+            needed = others + len(self.databases()) + SYNC_WORKERS
+            for key in "max_replication_slots", "max_wal_senders":
+                if int(self.main.value(f"show {key}")) < needed:
+                    missing[key] = str(needed)
+            return missing
+
+        def can_restart(self) -> bool:
+            """Returns whether the container would start again, with the same data and the changed settings."""
+            return (REQUEST["SOURCE_RESTARTS"] == "true" and not self.fixed_settings(list(self.missing_settings()))
+                    and self.main.value("select split_part(pg_read_file('postmaster.pid'), E'\\n', 1)") == "1"
+                    and self.disk()[1] in [path.rstrip("/") for path in REQUEST["SOURCE_VOLUMES"].split("\n")])
+
+        def fixed_settings(self, keys: list[str]) -> list[str]:
+            return [key for key in self.main.column("select name from pg_settings where source = 'command line'")
+                    if key in keys]
+
+        def enable_replication(self) -> None:
+            if not (missing := self.missing_settings()):
+                return
+            started = self.main.value("select pg_postmaster_start_time()::text")
+            if not REQUEST["RESTART_SOURCE"] or self.state.get("restarted", started) != started or not self.can_restart():
+                raise Refusal(f"{assignments(missing)} is not in effect: set it, and restart the source")
+            for key, value in missing.items():
+                self.main.run(f"alter system set {key} = {text(value)}")
+            self.save(restarted=started)
+            with suppress(psycopg2.Error):  # The shutdown ends this session
+                self.main.run("copy (select where false) to program 'kill -INT 1'")
+            raise Retry(f"restarting {REQUEST['SOURCE']} with {assignments(missing)}")
+
+        def limit_retention(self) -> None:
+            """Lets the slots of an abandoned import take at most a quarter of the free space."""
+            if "keep_size" in self.state and self.state.get("is_limited"):
+                return
+            limit = max(self.disk()[0] // 4 // 2**20, 1)
+            if "keep_size" not in self.state:
+                if 0 <= self.main.value(f"select setting::int from pg_settings where name = '{KEEP_SIZE}'") <= limit:
+                    return
+                self.save(keep_size=self.main.value(f"select setting from pg_file_settings where name = '{KEEP_SIZE}' "
+                                                    "and sourcefile like '%postgresql.auto.conf'"))
+            self.set_keep_size(f"{limit}MB")
+            self.save(is_limited=True)
+
+        def set_keep_size(self, value: str | None) -> None:
+            self.main.run(f"alter system set {KEEP_SIZE} = {text(value) if value else 'default'}")
+            self.main.run("select pg_reload_conf()")
+
+        def block(self) -> None:
+            """Returns when no other role can log in or has a session. Each block has its own token."""
+            while True:
+                logins = self.main.column(f"select rolname from pg_roles where rolcanlogin and rolname <> '{OWN}'")
+                if logins or not self.state.get("block"):
+                    self.save(*(f"alter role {name(role)} nologin" for role in logins), block=secrets.token_hex(8),
+                              logins=sorted({*logins, *self.state.get("logins", [])}))
+                # A session that has just passed the login check has a lock, but is not in pg_stat_activity yet
+                locking = set(self.main.column("select pid from pg_locks where pid is not null"))
+                sessions = dict(self.main.rows("select pid, backend_type = 'client backend' "
+                                               f"and usename is distinct from '{OWN}' from pg_stat_activity"))
+                pids = (locking - set(sessions)) | {pid for pid, is_client in sessions.items() if is_client}
+                if not pids and not logins:
+                    return
+                self.main.run(*(f"select pg_terminate_backend({pid})" for pid in pids))
+                time.sleep(0.01)
+
+        def reopen(self) -> None:
+            """Undoes `block`, unless the target may have accepted writes."""
+            self.state = self.note(OWN) or {}
+            if self.is_claimed() and self.state.get("block") and not self.state.get("opened"):
+                logins = set(self.state["logins"]) & set(self.roles())
+                self.save(*(f"alter role {name(role)} login" for role in logins), block=None, logins=[])
+
+        def drop_slots(self, condition: str = "true") -> None:
+            while slots := self.main.rows(f"{self.slots()} and {condition}"):
+                for slot, _, pid in slots:
+                    with suppress(psycopg2.errors.ObjectInUse, psycopg2.errors.UndefinedObject):
+                        self.main.run(f"select pg_terminate_backend({pid})" if pid
+                                      else f"select pg_drop_replication_slot({text(slot)})")
+                time.sleep(0.05)
+
+        def unwatch(self, database: str) -> None:
+            self[database].run(f"drop publication if exists {OWN}", f"drop schema if exists {OWN} cascade")
+
+        def release(self) -> None:
+            """Removes everything but the role."""
+            self.drop_slots()
+            for database in self.main.column("select datname from pg_database where datallowconn"):
+                self.unwatch(database)
+            if "keep_size" in self.state:
+                self.set_keep_size(self.state["keep_size"])
+
+        def unclaim(self) -> None:
+            superuser = self.main.value("select rolname from pg_roles where oid = 10")
+            self.main.run(f"set session authorization {name(superuser)}", f"drop role {OWN}")
+
+
+    def assignments(settings: dict[str, str]) -> str:
+        return ", ".join(f"{key}={value}" for key, value in settings.items())
+  import_target.py: |
+    """The generated database. While it has the role stead_closed, pg_hba.conf and the pooler reject its members.
+
+    That role's comment has the state of the import, so both survive a failover.
+    """
+    import os
+    import shutil
+    from pathlib import Path
+
+    import import_catalog as catalog
+    from import_report import REQUEST, Retry, Unstarted, listed, size
+    from import_server import NOT_OF_EXTENSION, OWN, RELATIONS, Json, Server, name, use_programs, write_note
+    from import_source import Source
+
+    CLOSED = "stead_closed"
+    MEMBER_ROLES = ("replicator", "rewinder")
+    CREDENTIALS = Path("/credentials")
+    CONTENTS = f"""select label from {RELATIONS} where c.relkind in ('r', 'p', 'v', 'm', 'f') and {NOT_OF_EXTENSION}
+        union all select oid::regproc::text from pg_proc p where oid >= 16384 and not exists (
+            select from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid and deptype in ('e', 'i'))
+        union all select 'a large object' from pg_largeobject_metadata limit 1"""
+
+
+    def credential(key: str) -> str:
+        return (CREDENTIALS / key).read_text().rstrip("\n")
+
+
+    def total_size(source: Server) -> int:
+        return int(source.main.value("select sum(pg_database_size(oid)) from pg_database where datallowconn"))
+
+
+    class Target(Server):
+        def __init__(self) -> None:
+            # The database postgres is replaced
+            super().__init__({"host": os.environ["PGHOST"], "user": "postgres", "dbname": "template1"})
+            if self.main.value("select pg_is_in_recovery()"):
+                raise Retry("waiting for a primary")
+            use_programs(self.major)
+            self.state: Json = self.note(CLOSED) or {}
+
+        def is_closed(self) -> bool:
+            """Returns whether this import has closed the database."""
+            self.state = self.note(CLOSED) or {}
+            return self.state.get("id") == REQUEST["ID"]
+
+        def save(self, *statements: str, **changes: object) -> None:
+            self.main.run(*statements, write_note(CLOSED, self.state | changes))
+            self.state |= changes
+
+        def check_vacant(self, source: Source) -> None:
+            target, advice = REQUEST["NAME"], "import into a database with a new name"
+            for database in [*self.databases(), "template1"]:
+                if found := self[database].value(CONTENTS):
+                    raise Unstarted(f"{target} is not empty, because its database {database} has {found}: {advice}")
+            self.disconnect("template1")
+            if self.state and not self.is_closed():
+                raise Unstarted(f"{target} is closed by an import whose Secret is lost: {advice}")
+            shared = set(self.roles()) & set(source.roles()) - {"postgres", REQUEST["SECRET_username"] or self.username()}
+            if shared:
+                raise Unstarted(f"both servers have the roles {listed(sorted(shared))}: {advice}")
+            if not self.main.value(f"select true from pg_hba_file_rules where '+{CLOSED}' = any(user_name)"):
+                raise Unstarted(f"the pods of {target} have not restarted since an update of its scripts: {advice}")
+            if (free := shutil.disk_usage("/data").free) < (needed := total_size(source)):
+                raise Unstarted(f"it has {size(needed)}, but only {size(free)} is free for {os.uname().nodename}: free "
+                                "some space on that node")
+
+        def username(self) -> str:
+            return credential("username")
+
+        def close(self, source: Source) -> None:
+            """Rejects all clients of an empty database."""
+            adopted = {key.removeprefix("SECRET_"): value.rstrip("\n") for key, value in REQUEST.items()
+                       if key.startswith("SECRET_") and value}
+            if (any(credential(key) != value for key, value in adopted.items())
+                    or self.username() not in self.roles() or credential("database") not in self.databases()):
+                raise Retry("waiting for the primary to apply the credentials Secret")
+            self.check_vacant(source)
+            roles = [role for role in self.roles() if role not in MEMBER_ROLES]
+            self.save(f"create role {CLOSED} role {', '.join(map(name, roles))}", id=REQUEST["ID"],
+                      earlier_roles=self.roles(), earlier_databases=self.databases())
+
+        def confirm_closed(self, source: Source) -> None:
+            """Ends the sessions that began earlier. If one has written in the meantime, its data stays."""
+            # The pooler's sessions use the socket, and the scripts reconnect
+            self.main.run("select pg_terminate_backend(pid, 5000) from pg_stat_activity where backend_type = "
+                          f"'client backend' and pid <> pg_backend_pid() and application_name !~ '^({OWN}|Patroni)'")
+            try:
+                self.check_vacant(source)
+            except Unstarted:
+                self.open()
+                raise
+            self.save(is_vacant=True)
+
+        def copy_roles(self, source: Source) -> None:
+            catalog.copy_roles(source, self, {"postgres", self.username()}, CLOSED)
+
+        def subscriptions(self) -> dict[str, str]:
+            """Returns the import's subscription in each database."""
+            return dict(self.main.rows("select datname, subname from pg_subscription join pg_database d "
+                                       f"on d.oid = subdbid where subname ~ '^{OWN}_'"))
+
+        def unsubscribe(self) -> None:
+            for database, subscription in self.subscriptions().items():
+                self[database].run(f"alter subscription {subscription} disable",
+                                   f"alter subscription {subscription} set (slot_name = none)",
+                                   f"drop subscription {subscription}", f"drop schema {OWN} cascade")
+
+        def open(self) -> None:
+            self.main.run(f"drop role {CLOSED}")
+
+        def discard(self) -> None:
+            """Deletes what the import has created. The databases that it may have replaced were empty."""
+            for database in self.databases():
+                if database not in self.state.get("databases", []):
+                    continue
+                if database in self.state["earlier_databases"]:
+                    owner = self.username() if database == credential("database") else "postgres"
+                    catalog.create_new(self, f"owner {name(owner)}")
+                    catalog.install_new(self, database, [])
+                else:
+                    catalog.drop_database(self, database)
+            for database in catalog.NEW, catalog.OLD:
+                catalog.drop_database(self, database)
+            imported = [name(role) for role in self.roles()
+                        if role in self.state.get("roles", []) and role not in self.state["earlier_roles"]]
+            statements = [f"{verb} {role}" for verb in ("drop owned by", "drop role") for role in imported]
+            if self.username() in self.state.get("roles", []):
+                user = name(self.username())
+                statements += [f"alter role {user} nosuperuser nocreaterole nocreatedb noreplication nobypassrls",
+                               f"alter role {user} reset all"]
+            self.main.run(*statements, "alter role postgres reset all", f"drop role {CLOSED}")
+
+        def system_id(self) -> int:
+            return int(self.main.value("select system_identifier from pg_control_system()"))
+  import_watch.sql: |
+    -- Prepares a database of the source for logical replication
+    create schema stead_import;
+
+    -- A value that arrives in the target shows that all earlier commits have arrived
+    create table stead_import.marker (id int primary key, token text);
+    insert into stead_import.marker values (1, '');
+    create publication stead_import for table stead_import.marker;
+
+    create table stead_import.changes (change text);
+
+    -- Records a schema change, which replication does not copy. It also drops the publication, because the updates of a
+    -- published table would fail if the change has removed its key
+    create function stead_import.record_change() returns event_trigger
+    language plpgsql security definer set search_path = pg_catalog, pg_temp set lock_timeout = '1s' as $$
+    declare
+      objects text[];
+    begin
+      if tg_event = 'sql_drop' then
+        objects := array(select object_identity from pg_event_trigger_dropped_objects()
+                         where original and not is_temporary);
+      elsif tg_tag not in ('REFRESH MATERIALIZED VIEW', 'REINDEX') then
+        objects := array(select coalesce(object_identity, lower(object_type)) from pg_event_trigger_ddl_commands()
+                         where schema_name is distinct from 'pg_temp' and object_type <> 'LARGE OBJECT');
+      end if;
+      objects := array(select o from unnest(objects) o where o !~ '^stead_import$| on pg_temp(_\d+)?\.');
+      if cardinality(objects) > 0 then
+        insert into stead_import.changes values (format('%s: %s', tg_tag, objects[1]));
+        begin
+          if exists (select from pg_publication where pubname = 'stead_import') then
+            drop publication stead_import;
+          end if;
+        exception when others then
+          null;  -- A concurrent change is dropping it
+        end;
+      end if;
+    end $$;
+
+    create event trigger stead_import_change on ddl_command_end execute procedure stead_import.record_change();
+    create event trigger stead_import_drop on sql_drop execute procedure stead_import.record_change()
+  import_monitor.py: |
+    """Runs in reconcile.py, and tells `stead why` what has happened to an import while no command was running."""
+    import subprocess
+    import sys
+    import time
+    from contextlib import suppress
+    from pathlib import Path
+
+    from cluster import FAILURES, NAME, POD, api, column, session
+
+    STATE, ERROR, UNRECORDED = (f"import.stead.dev/{key}" for key in ("state", "error", "unrecorded"))
+    INTERVAL = 15
+    IS_CLOSED = "select 1 from pg_roles where rolname = 'stead_closed' and not pg_is_in_recovery()"
+
+
+    def findings() -> dict[str, str]:
+        with session() as cursor:
+            if not column(cursor, IS_CLOSED):
+                return {}
+            annotations = api(f"statefulsets/{NAME}", group="apis/apps/v1").get("metadata", {}).get("annotations", {})
+            if STATE not in annotations:  # The data is restored, unless the import has just ended
+                return {UNRECORDED: "true"} if column(cursor, IS_CLOSED) else {}
+            if not column(cursor, "select 1 from pg_subscription where subname ~ '^stead_import_'"):
+                return {}
+        result = subprocess.run([sys.executable, Path(__file__).with_name("importer.py"), "monitor"],
+                                stdin=subprocess.DEVNULL, capture_output=True, text=True)
+        return {ERROR: result.stdout.strip().removeprefix("stead.dev/error: ")} if result.stdout else {}
+
+
+    def run() -> None:
+        reported = None  # An earlier container may have left annotations
+        while True:
+            time.sleep(INTERVAL)
+            with suppress(*FAILURES):
+                if (found := findings()) != reported:
+                    api(f"pods/{POD}", {"metadata": {"annotations": {key: found.get(key) for key in (ERROR, UNRECORDED)}}})
+                    reported = found
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: postgres
   labels:
-    stead.dev/checksum: sha-2e1915e6c5b3
+    stead.dev/checksum: sha-91620889b949
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=two,failover=api
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "10"
+    stead.dev/template-revision: "12"
     stead.dev/archive: lag=2m,statefulset=postgres-archive,storage=volumes
     stead.dev/connect: |
       secret: postgres-credentials
@@ -2432,8 +4361,15 @@ metadata:
       appSecret: postgres-app
       service: postgres
       readService: postgres-read
+      externalReadService: postgres-read-external
       command: [sh, /scripts/connect.sh]
+      accountCommand: [python3, /scripts/account_command.py]
       url: postgresql://$(username):$(password)@$(host):$(port)/$(database)?sslmode=require
+      import:
+        command: [python3, /scripts/importer.py]
+        schemes: [postgres, postgresql]
+        port: 5432
+        variables: [POSTGRES_USER, POSTGRES_PASSWORD, POSTGRES_DB]
 spec:
   serviceName: postgres-pods
   replicas: 3
@@ -2450,7 +4386,7 @@ spec:
         app.kubernetes.io/instance: postgres
         app.kubernetes.io/component: database
       annotations:  # A change restarts the pods one by one
-        postgresql/scripts: "10"  # Running scripts load a fix only then
+        postgresql/scripts: "12"  # Running scripts load a fix only then
         # settings.py applies these
         postgresql/defaults: |
           shared_buffers=64MB
