@@ -13,6 +13,10 @@ parameters:
     description: whether clients in the cluster can connect without TLS, true or false
     default: "false"
     pattern: true|false
+  import-json:
+    description: whether an import may change the last digits of numbers in JSON, exact or rounded
+    default: exact
+    pattern: exact|rounded
   ipv6:
     description: whether --expose also uses IPv6 addresses, true or false
     default: "true"

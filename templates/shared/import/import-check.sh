@@ -121,6 +121,21 @@ check_space() {
     "$((input[SIZE_BYTES] >> 20))Mi with the server's logs: use --size $(((needed >> 30) + 1))Gi or more"
 }
 
+# JSON values are copied as text, from which MySQL does not read every number back exactly
+check_json() {
+  local queries
+  [ ! -e /scripts/rounds-json ] || return 0
+  queries=$(source_sql "SELECT CONCAT('SELECT ', label, ' FROM ', name, ' WHERE ', col, ' != ', copy,
+      ' AND CAST(', col, ' AS CHAR) != CAST(', copy, ' AS CHAR) LIMIT 1;')
+    FROM (SELECT QUOTE(CONCAT_WS('.', table_schema, table_name, column_name)) label,
+        $(qualified table_schema table_name) name, $(quoted column_name) col,
+        CONCAT('CAST(CAST(', $(quoted column_name), ' AS CHAR) AS JSON)') copy
+      FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
+      WHERE table_schema $user_schemas AND data_type = 'json' AND table_type = 'BASE TABLE') json_columns")
+  [ -z "$queries" ] || reject_rows "$queries" "$origin has numbers in JSON whose last digits a copy would change" \
+    'store them as strings, or accept that with --set import-json=rounded --apply'
+}
+
 check_tls() {
   local clients evidence=''
   [[ ${input[PARAMETER_plaintext]-} != true && -z ${input[GIVEN_plaintext]-} ]] || return 0

@@ -32,6 +32,7 @@ check() {
   check_accounts "$(expected_plugins)"
   check_local_clients
   check_space
+  check_json
   adopt_settings
   stop_at_problems
   dump_schema > /dev/null
@@ -96,7 +97,11 @@ synchronize() {
     check_again
     copy_definitions
     compare_tables
-    [ -s different ] || return 0
+    if [ ! -s different ]; then
+      check_json
+      stop_at_problems
+      return 0
+    fi
     ((round == 3)) || copy_different_tables
   done
   refuse "these tables still differ after two copies: $(summarize "$(cut -f 2 different)"); stop the clients that" \

@@ -96,11 +96,13 @@ check_refused_objects() {
 check_refused_mysql() {
   old 'create user replication; alter user former identified by "second" retain current password;
     install plugin mysql_no_login soname "mysql_no_login.so"; create user ghost identified with mysql_no_login;
-    create definer = root@"10.1.1.1" procedure store.orphan() do 1'
+    create definer = root@"10.1.1.1" procedure store.orphan() do 1;
+    create table store.digits (n int primary key, amount json) select 1 n, json_array(12345678901234567.891) amount'
   prints "uses itself ('replication'@'%')" import
-  also_printed "two passwords ('former'@'%')" "'ghost'@'%' uses mysql_no_login" 'not copied (root@10.1.1.1)'
+  also_printed "two passwords ('former'@'%')" "'ghost'@'%' uses mysql_no_login" 'not copied (root@10.1.1.1)' \
+    'would change (store.digits.amount)'
   old 'drop user replication, ghost; alter user former identified by "former"; alter user former discard old password;
-    drop procedure store.orphan'
+    drop procedure store.orphan; drop table store.digits'
 }
 
 check_refused_mariadb() {
