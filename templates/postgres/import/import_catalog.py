@@ -2,10 +2,11 @@
 import hashlib
 import re
 import time
+from contextlib import suppress
 
 import psycopg2
 
-from import_server import OWN, Json, Server, name, text, transfer
+from import_server import OWN, OWN_TABLE, RELATIONS, Json, Server, Session, name, text, transfer
 from import_source import Source
 
 NEW, OLD = f"{OWN}_new", f"{OWN}_old"
@@ -142,6 +143,19 @@ def copy_database(source: Server, target: Server, database: str, options: list[s
     create_new(target, locale(source, database))
     transfer(source, target, (database, NEW), options)
     install_new(target, database, database_statements(source, database))
+    log_tables(target[database])
+
+
+def log_tables(session: Session) -> None:
+    """Makes the unlogged tables logged. Patroni starts each server as a replica, so every restart would empty them."""
+    query = f"select label from {RELATIONS} where {OWN_TABLE} and c.relpersistence = 'u'"
+    remaining: list[str] = []
+    # A table must follow those that it references
+    while (tables := session.column(f"{query} order by 1")) != remaining:
+        remaining = tables
+        for table in tables:
+            with suppress(psycopg2.errors.InvalidTableDefinition):
+                session.run(f"alter table {table} set logged")
 
 
 def copy_default_locale(source: Server, target: Server) -> None:

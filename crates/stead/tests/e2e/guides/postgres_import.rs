@@ -101,6 +101,8 @@ fn assert_contents_are_imported(stead: &Stead) {
         select count(*) from keyless; table secrets; show work_mem; select count(*) from pg_subscription";
     let expected = "5000|25005000\n5001\n41\nkept\n5000\nlarge\n0\n2\n1\n7MB\n0";
     assert_eq!(target(stead, &format!("{SHOP}{queries}")), expected);
+    let unlogged = "select count(*) from pg_class where relpersistence = 'u'";
+    assert_eq!(target(stead, &format!("{SHOP}{unlogged}")), "0");
     let reader = "\\connect \"host=shop dbname='my shop\\'s' user='read \"\"only\"\"' password=reader\"\n";
     let count = "select count(*) from \"My Schema\".\"Orders\";";
     assert_eq!(target(stead, &format!("{reader}{count}")), "5001");
