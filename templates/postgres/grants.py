@@ -21,6 +21,7 @@ PRIVILEGES = {
 # These override the settings of the database, which its owner controls
 OPTIONS = ("-c search_path=pg_catalog -c role=none -c default_transaction_read_only=off -c synchronous_commit=local "
            "-c lock_timeout=5s -c statement_timeout=0")
+OWNER = "select pg_get_userbyid(datdba) from pg_database where datname = current_database()"
 SCHEMAS = "select * from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema'"
 # The kind, the quoted name and the owner of each object, and whether nothing was ever granted on it
 OBJECTS = f"""
@@ -48,6 +49,10 @@ def apply(database: str, user: str, access: str, writers: list[str]) -> None:
         with server:  # One transaction
             cursor = server.cursor()
             grant_objects(cursor, user, PRIVILEGES[access], writers)
+            if access == "write":
+                owner = column(cursor, OWNER)[0]
+                for kind in "tables", "sequences":
+                    run(cursor, f"alter default privileges for role {{}} grant all on {kind} to {{}}", user, owner)
             # Before PostgreSQL 15, and so in an imported database, every role could create tables
             for schema in column(cursor, f"select nspname from ({SCHEMAS}) schemas "
                                          "where has_schema_privilege('public', oid, 'create')"):
@@ -58,7 +63,7 @@ def apply(database: str, user: str, access: str, writers: list[str]) -> None:
 def grant_objects(cursor: Any, user: str, privileges: dict[str, str], writers: list[str]) -> None:
     known = {user, *column(cursor, "select pg_get_userbyid(defaclrole) from pg_default_acl, aclexplode(defaclacl) "
                                    "where pg_get_userbyid(grantee) = %s", user)}
-    creators = column(cursor, "select pg_get_userbyid(datdba) from pg_database where datname = current_database()")
+    creators = column(cursor, OWNER)
     cursor.execute(OBJECTS)
     objects = list(cursor)
     new_owners = {"postgres", *creators, *writers, *(owner for _, _, owner, _ in objects)} - known

@@ -174,6 +174,10 @@ check_postgres_owners() {
   new --user worker --apply
   prints app sql worker 'select current_user'
   fails denied sql worker 'select 1' legacy
+  sql admin 'alter database legacy owner to manual'
+  new --user second_writer --database legacy --apply
+  sql second_writer 'create table added as select 9 id'
+  prints 9 login manual manual legacy 'table added'
   fails 'must be owner' sql legacy_writer 'drop table notes'
   fails 'need the database postgres' new --drop-database postgres --apply
 }
