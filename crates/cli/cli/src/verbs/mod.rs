@@ -99,7 +99,7 @@ pub enum Command {
     /// Wait until objects meet a condition
     Wait(wait::Wait),
     /// Generate the manifest of a production database or the ingress controller
-    New(new::New),
+    New(Box<new::New>),
     /// Open a generated database's client, or print its connection string
     Connect(connect::Connect),
     /// Move a StatefulSet with its data to or from another cluster

@@ -101,6 +101,11 @@ pub(super) async fn prepare(
     manifest: &Manifest,
 ) -> Result<(), Error> {
     let Some(change) = &request.options.account_change else { return Ok(()) };
+    let set = session.api.find(&session.url("statefulsets", request.name).await?).await?;
+    if set.is_some_and(|set| set.annotation(explain::import::STATE).is_some()) {
+        let finish = session.suggest(&format!("new {} {} --finish-import", request.app, request.name));
+        return Err(Error::plain(format!("{} needs an open database: first run {finish}", change.flag())));
+    }
     let check = async |arguments: &[&str]| match step(session, request, arguments).await? {
         Step::Refused(reason) => Err(Error::plain(format!("nothing was changed: {reason}"))),
         Step::Done | Step::Pending(_) => Ok(()),

@@ -83,7 +83,7 @@ pub(super) async fn update(
         let url = collection(session, namespace).await?.with("fieldManager", CLIENT_SIDE_MANAGER);
         match session.api.create(&url, &with_last_applied(secret)).await {
             Ok(_) => {
-                session.println(format!("secret/{} created in the namespace {namespace}", secret.name()))?
+                session.println(format!("secret/{} created in the namespace {namespace}", secret.name()))?;
             }
             Err(Error::Server(status)) if status.code == 409 => {}
             // An earlier command has named the namespace. It may be gone, or closed to this caller.
