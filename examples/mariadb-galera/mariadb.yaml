@@ -179,7 +179,7 @@ kind: ConfigMap
 metadata:
   name: mariadb-scripts
   labels:
-    stead.dev/checksum: sha-a82edc99477a
+    stead.dev/checksum: sha-967b0dd7c6d6
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
@@ -808,6 +808,7 @@ data:
       check_accounts "$(expected_plugins)"
       check_local_clients
       check_space
+      check_json
       adopt_settings
       stop_at_problems
       dump_schema > /dev/null
@@ -872,7 +873,11 @@ data:
         check_again
         copy_definitions
         compare_tables
-        [ -s different ] || return 0
+        if [ ! -s different ]; then
+          check_json
+          stop_at_problems
+          return 0
+        fi
         ((round == 3)) || copy_different_tables
       done
       refuse "these tables still differ after two copies: $(summarize "$(cut -f 2 different)"); stop the clients that" \
@@ -1202,6 +1207,21 @@ data:
       needed=$((needed + (400 << 20)))
       ((needed <= input[SIZE_BYTES])) || problem "$origin has $((size >> 20))Mi of tables, which do not fit into" \
         "$((input[SIZE_BYTES] >> 20))Mi with the server's logs: use --size $(((needed >> 30) + 1))Gi or more"
+    }
+
+    # JSON values are copied as text, from which MySQL does not read every number back exactly
+    check_json() {
+      local queries
+      [ ! -e /scripts/rounds-json ] || return 0
+      queries=$(source_sql "SELECT CONCAT('SELECT ', label, ' FROM ', name, ' WHERE ', col, ' != ', copy,
+          ' AND CAST(', col, ' AS CHAR) != CAST(', copy, ' AS CHAR) LIMIT 1;')
+        FROM (SELECT QUOTE(CONCAT_WS('.', table_schema, table_name, column_name)) label,
+            $(qualified table_schema table_name) name, $(quoted column_name) col,
+            CONCAT('CAST(CAST(', $(quoted column_name), ' AS CHAR) AS JSON)') copy
+          FROM information_schema.columns JOIN information_schema.tables USING (table_schema, table_name)
+          WHERE table_schema $user_schemas AND data_type = 'json' AND table_type = 'BASE TABLE') json_columns")
+      [ -z "$queries" ] || reject_rows "$queries" "$origin has numbers in JSON whose last digits a copy would change" \
+        'store them as strings, or accept that with --set import-json=rounded --apply'
     }
 
     check_tls() {

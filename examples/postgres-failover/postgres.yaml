@@ -1079,7 +1079,7 @@ kind: ConfigMap
 metadata:
   name: postgres-scripts
   labels:
-    stead.dev/checksum: sha-7e25bbc9665b
+    stead.dev/checksum: sha-460cb22be14c
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -2458,6 +2458,7 @@ data:
     # These override the settings of the database, which its owner controls
     OPTIONS = ("-c search_path=pg_catalog -c role=none -c default_transaction_read_only=off -c synchronous_commit=local "
                "-c lock_timeout=5s -c statement_timeout=0")
+    OWNER = "select pg_get_userbyid(datdba) from pg_database where datname = current_database()"
     SCHEMAS = "select * from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema'"
     # The kind, the quoted name and the owner of each object, and whether nothing was ever granted on it
     OBJECTS = f"""
@@ -2485,6 +2486,10 @@ data:
             with server:  # One transaction
                 cursor = server.cursor()
                 grant_objects(cursor, user, PRIVILEGES[access], writers)
+                if access == "write":
+                    owner = column(cursor, OWNER)[0]
+                    for kind in "tables", "sequences":
+                        run(cursor, f"alter default privileges for role {{}} grant all on {kind} to {{}}", user, owner)
                 # Before PostgreSQL 15, and so in an imported database, every role could create tables
                 for schema in column(cursor, f"select nspname from ({SCHEMAS}) schemas "
                                              "where has_schema_privilege('public', oid, 'create')"):
@@ -2495,7 +2500,7 @@ data:
     def grant_objects(cursor: Any, user: str, privileges: dict[str, str], writers: list[str]) -> None:
         known = {user, *column(cursor, "select pg_get_userbyid(defaclrole) from pg_default_acl, aclexplode(defaclacl) "
                                        "where pg_get_userbyid(grantee) = %s", user)}
-        creators = column(cursor, "select pg_get_userbyid(datdba) from pg_database where datname = current_database()")
+        creators = column(cursor, OWNER)
         cursor.execute(OBJECTS)
         objects = list(cursor)
         new_owners = {"postgres", *creators, *writers, *(owner for _, _, owner, _ in objects)} - known
@@ -3063,10 +3068,11 @@ data:
     import hashlib
     import re
     import time
+    from contextlib import suppress
 
     import psycopg2
 
-    from import_server import OWN, Json, Server, name, text, transfer
+    from import_server import OWN, OWN_TABLE, RELATIONS, Json, Server, Session, name, text, transfer
     from import_source import Source
 
     NEW, OLD = f"{OWN}_new", f"{OWN}_old"
@@ -3203,6 +3209,19 @@ data:
         create_new(target, locale(source, database))
         transfer(source, target, (database, NEW), options)
         install_new(target, database, database_statements(source, database))
+        log_tables(target[database])
+
+
+    def log_tables(session: Session) -> None:
+        """Makes the unlogged tables logged. Patroni starts each server as a replica, so every restart would empty them."""
+        query = f"select label from {RELATIONS} where {OWN_TABLE} and c.relpersistence = 'u'"
+        remaining: list[str] = []
+        # A table must follow those that it references
+        while (tables := session.column(f"{query} order by 1")) != remaining:
+            remaining = tables
+            for table in tables:
+                with suppress(psycopg2.errors.InvalidTableDefinition):
+                    session.run(f"alter table {table} set logged")
 
 
     def copy_default_locale(source: Server, target: Server) -> None:
