@@ -5,6 +5,7 @@ memory: {default: 1Gi, min: 512Mi}
 credentials: {username: app, database: app}
 passwords: [password, admin-password]
 expose-reads: true
+copy: {script: shared/branch.sh}
 accounts:
   reserved-users: root|mysql|public|none|stead_.*
   reserved-databases: mysql|sys|(information|performance)_schema

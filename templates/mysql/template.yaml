@@ -5,6 +5,10 @@ memory: {default: 1Gi, min: 512Mi}
 credentials: {username: app, database: app}
 passwords: [password, admin-password, replication-password]
 expose-reads: true
+copy:
+  parameters: {restore-from: "", restore-snapshot: "", restore-time: ""}
+  script: shared/branch.sh
+  single: {replication: async}  # The files of a group also have the password of its members
 accounts:
   reserved-users: root|replication|stead_.*
   reserved-databases: mysql|sys|(information|performance)_schema

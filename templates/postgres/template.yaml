@@ -5,6 +5,9 @@ memory: {default: 1Gi, min: 256Mi}
 credentials: {username: app, database: app}
 passwords: [password, admin-password]
 expose-reads: true
+copy:
+  parameters: {archive: "off", archive-url: "", extensions: "", restore-from: "", restore-url: "", restore-time: ""}
+  script: postgres/branch.sh
 accounts:
   reserved-users: postgres|replicator|rewinder|public|none|pgbouncer|(pg|stead)_.*
   reserved-databases: template[01]|pgbouncer(_auth)?

@@ -4,6 +4,7 @@ size: {default: 10Gi, min: 1Gi}
 memory: {default: 1Gi, min: 128Mi}
 credentials: {username: app, database: "0"}
 passwords: [password, admin-password, member-password]
+copy: {stores-password: true}  # In sentinel.conf
 parameters:
   plaintext:
     description: whether clients in the cluster can connect without TLS, true or false

@@ -219,6 +219,9 @@ impl Writer {
         rest::reject_invalid(kind, &object, &errors)?;
         policies.validate(&self.admission, &object, None, warnings).await?;
         self.admission.reject_escalation(kind, author, &object, None).await?;
+        if let Some(user) = author.user() {
+            self.admission.protect_branch(user, &target, &object, &Value::Null).await?;
+        }
         warnings.extend(
             self.admission
                 .run_validating_plugins(author, &admission_attributes(&target, &object, None))
@@ -344,6 +347,9 @@ impl Writer {
         rest::reject_invalid(kind, new, &errors)?;
         policies.validate(&self.admission, new, Some(old), warnings).await?;
         self.admission.reject_escalation(kind, author, new, Some(old)).await?;
+        if let Some(user) = author.user() {
+            self.admission.protect_branch(user, target, new, old).await?;
+        }
         if scope.affects_spec() {
             warnings.extend(
                 self.admission

@@ -123,6 +123,7 @@ pub static KINDS: &[&Kind] = &[
     &stead::backup_schedule::KIND,
     &stead::backup::KIND,
     &stead::restore::KIND,
+    &stead::branch::KIND,
     &stead::backup_maintenance::KIND,
     &stead::alerts::ALERT,
     &stead::alerts::RECEIVER,

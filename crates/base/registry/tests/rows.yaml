@@ -371,6 +371,11 @@
 - plural: snapshotschedules
   given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {lastSuccessfulTime: "2026-01-01T11:30:00Z"}}
   then: {Name: db, StatefulSet: db, Schedule: "*/15 * * * *", Status: Active, Last Snapshot: 30m, Age: 60m}
+- plural: branches
+  given:
+    metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}
+    status: {phase: Ready, lastRefreshTime: "2026-01-01T11:30:00Z"}
+  then: {Name: staging, Source: ns/default, Status: Ready, Refreshed: 30m, Expires: <none>, Age: 60m}
 - plural: backuprepositories
   given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {initialized: true, reason: WrongPassword}}
   then: {Name: nightly, URL: "s3://acme/db", Node: <none>, Status: WrongPassword, Age: 60m}

@@ -100,6 +100,9 @@ pub struct GroupSnapshotStatus {
     /// The time at which the snapshot completed or failed.
     #[schemars(with = "Option<crate::upstream::MicroTime>")]
     pub completion_time: Option<MicroTime>,
+    /// The pods of generated databases that received the writes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub primaries: Vec<String>,
     /// The time for which the pods were frozen.
     pub frozen_milliseconds: u64,
     /// The revision that wrote the data. Release 0.4 records it only if `spec.beforeUpdate` is set.

@@ -5,6 +5,7 @@
 
 pub mod alert;
 pub mod backup;
+pub mod branch;
 pub mod change;
 pub mod group;
 pub mod maintenance;

@@ -17,6 +17,8 @@ pub use source::{
     CURRENT_COPY, Candidate, ChosenSource, CopyKind, EMPTY_COPY, GroupChoice, NewestCopy, RestoreSource,
 };
 
+/// The user of the controller that runs restores. Unlike that of the planners, it may read and write every kind.
+pub const CONTROLLER_USER: &str = "system:serviceaccount:kube-system:backup-controller";
 /// The annotation that keeps pods from starting on a PVC. Its value is the Restore's `NAMESPACE/NAME`.
 pub const HOLD: &str = "stead.dev/restoring";
 /// The finalizer of a Restore that has something to clean up.
@@ -88,6 +90,12 @@ pub struct RestoreSpec {
     /// Whether the copy may reach the network and the host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_isolation: bool,
+    /// The Secrets that the users of the copy may read. `stead user add` refuses a namespace with other copied ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copy_secrets: Vec<String>,
+    /// The Branch of which `toNamespace` is a namespace. Its spec selects the objects and the volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub branch: Option<String>,
     /// Whether existing objects keep their current contents.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_objects: bool,
@@ -326,6 +334,11 @@ impl Restore {
     /// Returns whether the original is left unchanged.
     pub fn is_copy(&self) -> bool {
         self.target_namespace() != self.source_namespace()
+    }
+
+    /// Returns whether the controller owns the target namespace, and may replace all that is in it.
+    pub fn is_disposable(&self) -> bool {
+        self.spec.rehearsal.is_some() || self.spec.branch.is_some()
     }
 
     /// Returns whether the restore is neither finished nor being deleted.

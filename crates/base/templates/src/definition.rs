@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use crate::Error;
 use crate::accounts::ReservedNames;
+use crate::copy::CopyRules;
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,6 +33,9 @@ pub(crate) struct Definition {
     reserved: BTreeMap<String, String>,
     /// Present if the server can have further databases and users.
     pub(crate) accounts: Option<ReservedNames>,
+    /// The differences between a copy and its original.
+    #[serde(default)]
+    pub(crate) copy: CopyRules,
     /// Whether the template supports `--expose-reads`.
     #[serde(default, rename = "expose-reads")]
     pub(crate) can_expose_reads: bool,

@@ -9,6 +9,7 @@
 mod accounts;
 mod catalog;
 mod connect;
+mod copy;
 mod definition;
 pub mod edits;
 mod existing;
@@ -21,6 +22,7 @@ use std::fmt::Display;
 pub use accounts::{Account, AccountChange, NewAccount, SOURCE_ANNOTATION};
 pub use catalog::{Catalog, Outdated};
 pub use connect::{CONNECT_ANNOTATION, ConnectInfo, expand_url};
+pub use copy::{Database, DatabaseCopy, Purpose};
 pub use existing::{Existing, belongs_to, secret_name, secret_values};
 pub use options::Options;
 pub use render::{ADDON_NAMESPACE, Manifest, Request};

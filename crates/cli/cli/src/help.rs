@@ -5,7 +5,7 @@ use clap::Command;
 /// The headings, each with the names of its commands.
 const GROUPS: &[(&str, &str)] = &[
     ("Basic commands", "up new apply protect status why restore"),
-    ("Data commands", "connect risks backup volume move"),
+    ("Data commands", "connect branch risks backup volume move"),
     ("Troubleshooting commands", "get ui describe logs events timeline alerts top check"),
     (
         "Workload commands",
@@ -31,6 +31,12 @@ pub const EXAMPLES: &[(&str, &str)] = &[
     ("restore sts/db", "Return to the newest snapshot or backup, or bring back a deleted workload"),
     ("restore sts/db --at 2026-12-20 --to-namespace old", "Start a copy with the data of that day"),
     ("restore sts/db --undo", "Reverse the last restore or promotion"),
+    ("branch create staging --from ns/shop", "Copy an application, with new passwords"),
+    (
+        "branch create pr-12 --from ns/shop --scrub scrub.sql --expire 3d",
+        "Remove private data first, and end in 3 days",
+    ),
+    ("branch refresh staging", "Replace the data with the source's current data"),
     ("rollout undo sts/db --with-data", "Undo an update together with its changes to the data"),
     ("rollout rehearse sts/db --image postgres=postgres:15", "Try an image on a copy of the data"),
     ("why", "Explain everything that is waiting in the namespace"),

@@ -10,14 +10,13 @@ use plan_core::{EventType, ObjectRef, World};
 use serde_json::{Value, json};
 use storage_plan::backup::ancestry::Stamp;
 use storage_plan::operation::HasStatus;
+use storage_plan::protection::Usage;
+pub(crate) use storage_plan::restore::CONTROLLER_USER;
 use tokio::sync::{Mutex, watch};
 use tunnel::service::NodeServices;
 
 /// Returns the current settings in the format of a settings file.
 pub type ExportSettings = Box<dyn Fn() -> String + Send + Sync>;
-
-/// The controller's user. Unlike that of the planners, it may read and write every kind.
-pub(crate) const CONTROLLER_USER: &str = "system:serviceaccount:kube-system:backup-controller";
 
 /// The leader's access to the API, the nodes and its data directory.
 pub struct Context {
@@ -41,6 +40,8 @@ pub struct Context {
     pub(crate) initializing: Arc<Mutex<()>>,
     /// The stamp of the last backup of this term.
     pub(crate) last_stamp: Mutex<Option<Stamp>>,
+    /// The last measurement of the disks and volumes.
+    pub(crate) usage: parking_lot::Mutex<Usage>,
     pub(crate) moves: crate::volume_moves::Shared,
     pub(crate) clock: Clock,
     recorder: Recorder,
@@ -77,6 +78,7 @@ impl Context {
             settings,
             initializing: Arc::default(),
             last_stamp: Mutex::default(),
+            usage: parking_lot::Mutex::default(),
             clock,
             recorder,
             changed,

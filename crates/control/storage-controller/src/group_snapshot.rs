@@ -75,6 +75,7 @@ async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, St
     wait_for_stage(&mut copies, Stage::Captured).await?;
     let objects = saved_objects::capture(&cx.informers.world(), group, time);
     let duration = frozen.thaw().await?;
+    let primaries = storage_plan::branch::primaries(&cx.informers.world(), namespace);
     // A restore that began meanwhile may have exchanged some of the volumes.
     sources_of(&cx.informers.world(), group).map_err(Error::Rejected)?;
     release(&mut copies, Stage::Captured).await?;
@@ -93,6 +94,7 @@ async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, St
     }
     operator_state::store(cx, &state, object_ref(&**group)).await?;
     cx.executor.execute_action(&record_versions(group, &versions)).await?;
+    cx.update_status(&**group, |status| status.primaries = primaries).await?;
     Ok(complete(&cx.latest(group), time, duration, cx.now()))
 }
 

@@ -1,5 +1,5 @@
-//! Runs the operations of `stead.dev/v1` in the leader: backups, restores, snapshots of groups, maintenance, volume
-//! moves, standby copies, and the [`protection`] that sets them up.
+//! Runs the operations of `stead.dev/v1` in the leader: backups, restores, branches, snapshots of groups, maintenance,
+//! volume moves, standby copies, and the [`protection`] that sets them up.
 //!
 //! Each unfinished object has one task (`driver`), which records its progress in the object's status, so that
 //! the next leader can resume it. The decisions are in `storage-plan`, and the repository format is in `restic-repo`.
@@ -9,6 +9,7 @@
 
 pub mod ancestry;
 mod backups;
+mod branch;
 mod context;
 mod copies;
 mod csi;
@@ -16,6 +17,7 @@ mod data;
 mod decisions;
 mod driver;
 mod error;
+mod exec;
 mod files;
 mod freeze;
 mod group_snapshot;

@@ -33,6 +33,7 @@ fn operation(cx: Arc<Context>, object: Object, cancel: CancellationToken) -> Opt
         Object::Backup(object) => task(cx, object, cancel),
         Object::BackupMaintenance(object) => task(cx, object, cancel),
         Object::BackupRepository(object) => task(cx, object, cancel),
+        Object::Branch(object) => task(cx, object, cancel),
         Object::GroupSnapshot(object) => task(cx, object, cancel),
         Object::Restore(object) => task(cx, object, cancel),
         Object::SnapshotSchedule(object) => task(cx, object, cancel),

@@ -36,6 +36,7 @@ pub async fn run(cx: Arc<Context>, mut usage: watch::Receiver<Usage>) {
     let mut writer = Writer { cx: &cx, executor: None };
     loop {
         let mut current = usage.borrow().clone();
+        cx.usage.lock().clone_from(&current);
         if measured_at < reclaimed_at {
             current.disks.iter_mut().for_each(|disk| disk.is_stale = true);
         }

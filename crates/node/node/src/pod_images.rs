@@ -10,7 +10,7 @@ use node_plan::pod_actions::ImageState;
 use node_rpc::images::scoped;
 use parking_lot::Mutex;
 use plan_core::image_sharing::{
-    ImageSource, accepts_untrusted, architecture, replacement, servers_with, sources,
+    ImageSource, accepts_untrusted, architecture, replacement, scopes, servers_with, sources,
 };
 use plan_core::nodes::is_ready;
 use plan_core::objects::namespace;
@@ -63,7 +63,7 @@ impl PodImages<'_> {
     pub(crate) fn accessible(&self, name: &str) -> Option<Image> {
         let store = &self.host.images;
         let shared = || store.resolve_for_pod(name, |image| self.pull_secrets(image));
-        let own = || store.resolve_in(&self.scope()?, name);
+        let own = || store.resolve_in(&self.scope(name)?, name);
         let found = if self.is_namespaced(name) { own() } else { shared().or_else(own) };
         found.filter(|image| !image.is_untrusted() || accepts_untrusted(self.pod, name))
     }
@@ -73,18 +73,25 @@ impl PodImages<'_> {
         self.accessible(name).ok_or_else(|| format!("image {name} is no longer present on the node"))
     }
 
-    fn scope(&self) -> Option<String> {
-        image_sharing::scope_of(&self.host.informers.world(), namespace(&self.pod.metadata))
+    /// Returns the first of the pod's scopes that has an import of this name, or else that of its namespace.
+    fn scope(&self, name: &str) -> Option<String> {
+        let all = scopes(&self.host.informers.world(), namespace(&self.pod.metadata));
+        let key = Reference::parse(name).map(|reference| reference.key()).unwrap_or_default();
+        let has_import = |scope: &&String| {
+            self.host.images.resolve_in(scope, name).is_some()
+                || self.copy_obstacle(&scoped(scope, &key)).is_some()
+        };
+        all.iter().filter(|_| all.len() > 1).find(has_import).or(all.first()).cloned()
     }
 
     /// Returns the stored name that the image has if it belongs to the pod's namespace.
     fn namespaced_key(&self, name: &str) -> Option<String> {
-        Some(scoped(&self.scope()?, &Reference::parse(name).ok()?.key()))
+        Some(scoped(&self.scope(name)?, &Reference::parse(name).ok()?.key()))
     }
 
     /// Returns whether this node or a server has an import of this name for the pod's namespace.
     fn is_namespaced(&self, name: &str) -> bool {
-        let local = self.scope().and_then(|scope| self.host.images.resolve_in(&scope, name));
+        let local = self.scope(name).and_then(|scope| self.host.images.resolve_in(&scope, name));
         local.is_some_and(|image| !image.is_untrusted())
             || self.namespaced_key(name).is_some_and(|key| self.copy_obstacle(&key).is_some())
     }

@@ -4,9 +4,8 @@ use apimachinery::annotations::ARCHIVE;
 use apimachinery::replication::Archive;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use plan_core::World;
-use plan_core::objects::{annotation, is_terminating, label, name, namespace};
+use plan_core::objects::{annotation, is_terminating, name, namespace};
 use plan_core::stateful_sets::ordinals::replicas;
-use storage_plan::restore::REHEARSAL_LABEL;
 
 use crate::{Cause, namespace_flag};
 
@@ -16,9 +15,7 @@ pub(crate) fn problem(world: &World, set: &StatefulSet) -> Option<Cause> {
     let keeper = Archive::parse(annotation(meta, ARCHIVE)?)?.stateful_set?;
     let ns = namespace(meta);
     // A rehearsal starts the database alone.
-    let is_rehearsal =
-        world.namespaces.get("", ns).is_some_and(|found| label(&found.metadata, REHEARSAL_LABEL).is_some());
-    if replicas(set) == 0 || is_terminating(meta) || is_rehearsal {
+    if replicas(set) == 0 || is_terminating(meta) || plan_core::namespaces::is_disposable(world, ns) {
         return None;
     }
     let flag = namespace_flag(ns);

@@ -19,6 +19,7 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
         | WaitCause::Rollout(RolloutWait::NewPodImages)
         | WaitCause::Job(JobWait::Rehearsal)
         | WaitCause::Backup(BackupWait::Rehearsal)
+        | WaitCause::Branch(_)
         | WaitCause::NewPodsUnavailable { .. }
         | WaitCause::ScalingDisabled { .. }
         | WaitCause::Storage(StorageWait::SnapshotCopying)

@@ -27,6 +27,7 @@ pub(crate) fn sentence(waiting: &Waiting) -> Sentence {
         WaitCause::Move(wait) => crate::volume_move::move_sentence(wait, waiting),
         WaitCause::Standby(wait) => crate::volume_move::standby_sentence(wait),
         WaitCause::Restore(wait) => crate::restore::sentence(wait, blocker),
+        WaitCause::Branch(state) => Predicate(state.clone()),
         WaitCause::Scheduling(wait) => scheduling(wait, blocker),
         WaitCause::OldPodRunning => Clause(format!("new pods are created once {blocker} has terminated")),
         WaitCause::NewPodsUnavailable { available, total } => {

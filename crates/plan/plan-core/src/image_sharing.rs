@@ -86,18 +86,23 @@ impl<'w> Imports<'w> {
     pub fn holders(&self, namespace: &str, image: &str) -> Vec<(&'w Node, &SharedImage)> {
         let Ok(reference) = Reference::parse(image) else { return Vec::new() };
         let shared = reference.key();
-        // This is the format of `node_rpc::images::scoped`.
-        let own = self
-            .world
-            .namespaces
-            .get("", namespace)
-            .map(|found| format!("{namespace}.{}#{shared}", uid(&found.metadata)));
         let find = |key: &str| {
             let matching = self.offers.iter().filter(|(_, image)| image.matches(key));
             Vec::from_iter(matching.map(|(node, image)| (*node, image)))
         };
-        own.map(|key| find(&key)).filter(|holders| !holders.is_empty()).unwrap_or_else(|| find(&shared))
+        // This is the format of `node_rpc::images::scoped`.
+        let mut own =
+            scopes(self.world, namespace).into_iter().map(|scope| find(&format!("{scope}#{shared}")));
+        own.find(|holders| !holders.is_empty()).unwrap_or_else(|| find(&shared))
     }
+}
+
+/// Returns the scopes of the imports that a namespace's pods can use: its own, and then that of a branch's source.
+pub fn scopes(world: &World, namespace: &str) -> Vec<String> {
+    let Some(found) = world.namespaces.get("", namespace) else { return Vec::new() };
+    let inherited = annotation(&found.metadata, stead_api::branch::IMAGE_SCOPE).map(str::to_owned);
+    // This is the format of `node_rpc::images::scope`.
+    [format!("{namespace}.{}", uid(&found.metadata))].into_iter().chain(inherited).collect()
 }
 
 /// Returns the images that a node offers. Those of a worker are untrusted, whatever it reports.

@@ -14,12 +14,11 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use stead_api::backup::{BackupSchedule, Phase, ProtectedWorkload};
 use stead_api::group::GroupSnapshot;
-use stead_api::restore::REHEARSAL_LABEL;
 
 use crate::cause::{RolloutWait, Waiting};
 use crate::identity::{Key, object_ref};
 use crate::namespaces::is_self_or_namespace_terminating;
-use crate::objects::{annotation, controller_of, label, name, namespace, uid};
+use crate::objects::{annotation, controller_of, name, namespace, uid};
 use crate::phases::claim_phase;
 use crate::plan::Plan;
 use crate::pods::{is_running_and_ready, unready_since};
@@ -137,7 +136,7 @@ fn gets_snapshots(world: &World, workload: Workload<'_>) -> bool {
     let previous = active.iter().flat_map(Revision::shared_claims);
     let previous = previous.filter_map(|claim| world.claims.get(ns, claim)).map(|claim| &**claim);
     world.backup_schedules.iter().any(|schedule| selects(schedule))
-        && world.namespaces.get("", ns).is_none_or(|found| label(&found.metadata, REHEARSAL_LABEL).is_none())
+        && !crate::namespaces::is_disposable(world, ns)
         && workload.claims(world).chain(previous).any(|claim| {
             claim_phase(claim) == Some("Bound")
                 && annotation(&claim.metadata, EXCLUDE_FROM_BACKUP) != Some("true")

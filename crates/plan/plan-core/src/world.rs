@@ -41,6 +41,7 @@ use k8s_openapi::{ClusterResourceScope, Metadata, NamespaceResourceScope, Resour
 use serde_json::Value;
 use stead_api::alert::{Alert, AlertReceiver, AlertSilence};
 use stead_api::backup::{Backup, BackupRepository, BackupSchedule};
+use stead_api::branch::Branch;
 use stead_api::group::{GroupSnapshot, SnapshotSchedule};
 use stead_api::maintenance::BackupMaintenance;
 use stead_api::restore::Restore;
@@ -472,6 +473,7 @@ world! {
     backup_schedules: BackupSchedule;
     backups: Backup;
     restores: Restore;
+    branches: Branch;
     backup_maintenances: BackupMaintenance;
     volume_moves: VolumeMove;
     standby_copies: StandbyCopy;

@@ -1,9 +1,10 @@
-//! The decisions about the copies of volumes: backups, snapshots of groups, restores, moves and standby copies.
+//! The decisions about the copies of volumes: backups, snapshots of groups, restores, branches, moves and standby copies.
 //!
 //! Each module re-exports its kinds from `stead-api`, and `storage-controller` executes its steps. **Invariant: no I/O,
 //! clock or randomness.**
 
 pub mod backup;
+pub mod branch;
 pub mod change_tracking;
 mod clock;
 pub mod copies;
@@ -36,6 +37,7 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &update::record::RecordPlanner,
     &restore::RestorePlanner,
     &restore::RehearsalPlanner,
+    &branch::BranchPlanner,
     &volume_move::VolumeMovePlanner,
     &volume_move::returns::ReturnPlanner,
     &placement::PlacementPlanner,

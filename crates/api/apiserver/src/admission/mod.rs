@@ -3,6 +3,7 @@
 //! resource quotas.
 
 mod annotations;
+mod branches;
 mod data_warnings;
 mod databases;
 mod node_restriction;

@@ -80,6 +80,7 @@ impl AdmissionChain {
         user: &UserInfo,
         delete_options: &DeleteOptions,
     ) -> Result<(), Status> {
+        self.protect_branch_policy(user, target).await?;
         let mut options = json!({"kind": "DeleteOptions", "apiVersion": "meta.k8s.io/v1"});
         if delete_options.dry_run {
             options["dryRun"] = json!(["All"]);

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use futures::StreamExt;
 use http::Method;
@@ -32,7 +33,10 @@ pub(crate) async fn relay(api: &ApiServer, request: Request) -> Result<ApiRespon
     let is_in_scope = if scope.is_empty() {
         reference == image
     } else {
-        pod.is_some() && scope == super::imported_images::scope_of(api, &namespace).await?
+        let own = api.reader().find(&format!("/core/namespaces/{namespace}")).await?.unwrap_or_default();
+        pod.is_some()
+            && (scope == node_rpc::images::scope(&namespace, own.uid())
+                || own.annotation(stead_api::branch::IMAGE_SCOPE) == Some(scope))
     };
     let is_allowed = match (requester, pod.filter(|pod| is_in_scope && uses_image(pod, reference))) {
         (None, _) => false,

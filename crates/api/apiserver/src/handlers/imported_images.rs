@@ -65,7 +65,7 @@ pub(crate) async fn handle(
 }
 
 /// Returns the scope of a namespace's images, which is empty without a namespace.
-pub(super) async fn scope_of(api: &ApiServer, namespace: &str) -> Result<String, Status> {
+async fn scope_of(api: &ApiServer, namespace: &str) -> Result<String, Status> {
     if namespace.is_empty() {
         return Ok(String::new());
     }

@@ -25,7 +25,7 @@ pub enum RestoreSource<'a> {
     Copies(&'a BTreeMap<String, String>),
     /// The GroupSnapshot with this name.
     GroupSnapshot(&'a str),
-    /// The VolumeSnapshots with these names.
+    /// The VolumeSnapshots with these names. A branch that takes no data from its source has none.
     Snapshots(&'a [String]),
     /// The backup that `repository`, `backup` and `at` select.
     Backup,
@@ -139,7 +139,7 @@ impl RestoreSpec {
             RestoreSource::Copies(&self.copies)
         } else if let Some(group) = &self.group_snapshot {
             RestoreSource::GroupSnapshot(group)
-        } else if !self.snapshots.is_empty() {
+        } else if !self.snapshots.is_empty() || (self.branch.is_some() && self.backup.is_none()) {
             RestoreSource::Snapshots(&self.snapshots)
         } else {
             RestoreSource::Backup

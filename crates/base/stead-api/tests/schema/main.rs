@@ -8,7 +8,7 @@ use std::{env, fs};
 
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value};
-use stead_api::{alert, backup, group, maintenance, restore, standby, volume_move};
+use stead_api::{alert, backup, branch, group, maintenance, restore, standby, volume_move};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../apimachinery/data");
 const HEADER: &str =
@@ -75,6 +75,7 @@ fn generate() -> [String; 3] {
         generator.subschema_for::<backup::Backup>(),
         generator.subschema_for::<backup::BackupRepository>(),
         generator.subschema_for::<backup::BackupSchedule>(),
+        generator.subschema_for::<branch::Branch>(),
         generator.subschema_for::<group::GroupSnapshot>(),
         generator.subschema_for::<group::SnapshotSchedule>(),
         generator.subschema_for::<maintenance::BackupMaintenance>(),

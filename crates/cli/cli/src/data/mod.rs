@@ -4,6 +4,7 @@
 //! without it, those parts fail with a message that says where to run them.
 
 pub mod backup;
+pub mod branch;
 pub(crate) mod files;
 pub(crate) mod operations;
 mod point_in_time;

@@ -13,6 +13,9 @@ use crate::pods;
 use crate::remote::{self, Streams};
 use crate::session::Session;
 
+/// Keeps a forwarded port apart from that of a database on the user's own machine.
+const LOCAL_PORT_OFFSET: u64 = 10_000;
+
 /// Flags of `connect`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Connect {
@@ -27,7 +30,8 @@ pub struct Connect {
     /// Use the Service for reads
     #[arg(long)]
     read: bool,
-    /// Print the application's connection string, with the external address if the database is exposed
+    /// Print the application's connection string, with the external address if the database is exposed, and with a
+    /// forwarded port in a branch
     #[arg(long, group = "print")]
     url: bool,
     /// With --url, always use the address within the cluster
@@ -132,7 +136,18 @@ impl Connect {
         let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
         let external = info.external_port.as_ref().and_then(|name| ports.find(|port| port["name"] == *name));
         let external = external.unwrap_or(port);
+        let local_port;
         let (host, port, pattern) = match service["spec"]["type"].as_str().filter(|_| !self.internal) {
+            Some(_) if is_isolated(session).await => {
+                let remote = external["port"].as_u64().unwrap_or_default();
+                local_port = Value::from(LOCAL_PORT_OFFSET + remote % LOCAL_PORT_OFFSET);
+                let forward =
+                    session.suggest(&format!("port-forward svc/{} {local_port}:{remote}", service.name()));
+                session.eprintln(format!(
+                    "the namespace is isolated, so this URL works while `{forward}` runs"
+                ))?;
+                (Ipv4Addr::LOCALHOST.to_string(), &local_port, info.external_url.as_ref())
+            }
             Some("LoadBalancer") => {
                 (load_balancer_host(&service)?, &external["port"], info.external_url.as_ref())
             }
@@ -157,6 +172,14 @@ impl Connect {
         variables.extend(address.map(|(name, value)| (name.to_owned(), value)));
         Ok(templates::expand_url(pattern.unwrap_or(&info.url), &variables)?)
     }
+}
+
+/// Returns whether the namespace is a copy, which no client outside it can reach.
+async fn is_isolated(session: &Session) -> bool {
+    let Ok(url) = session.url("networkpolicies", stead_api::restore::ISOLATION_POLICY).await else {
+        return false;
+    };
+    session.api.quiet().get(&url).await.is_ok()
 }
 
 fn dns_name(session: &Session, service: &str) -> String {

@@ -115,6 +115,9 @@ pub enum Command {
     Status(status::Status),
     /// Get a workload's data back from a snapshot, a backup or another copy
     Restore(Box<crate::data::restore::Restore>),
+    /// Create, refresh and remove copies of an application that developers can be given
+    #[command(subcommand)]
+    Branch(crate::data::branch::BranchCommand),
     /// Add and remove nodes
     #[command(subcommand)]
     Node(node::Node),
@@ -204,6 +207,7 @@ async fn run_verb(command: Command, session: &Session) -> Result<(), Error> {
         Command::Backup(verb) => Box::pin(verb.run(&Env::for_session(session))).await.map_err(|e| plain(&e)),
         Command::Protect(verb) => Box::pin(verb.run(&Env::for_session(session))).await.map_err(|e| plain(&e)),
         Command::Restore(verb) => Box::pin(verb.run(&Env::for_session(session))).await.map_err(|e| plain(&e)),
+        Command::Branch(verb) => Box::pin(verb.run(&Env::for_session(session))).await.map_err(|e| plain(&e)),
         Command::Status(verb) => Box::pin(verb.run(session)).await,
         Command::Node(verb) => verb.run(session).await,
         Command::Drain(verb) => verb.run(session).await,

@@ -116,6 +116,12 @@ impl Status {
                 text += &format!("  {} more: add --all\n", own.len() - shown);
             }
         }
+        if !found.branches.is_empty() {
+            text += "Branches:\n";
+            text.extend(
+                found.branches.iter().map(|branch| format!("  {} {}\n", branch.name, branch.description)),
+            );
+        }
         text
     }
 }
@@ -150,7 +156,7 @@ async fn add_total_losses(
         let is_reported = findings.iter().any(|known| {
             known.category == Category::Unprotected && known.object == object && known.namespace == *ns
         });
-        if !is_reported && !status::is_rehearsal(world, ns) {
+        if !is_reported && !plan_core::namespaces::is_disposable(world, ns) {
             let message = format!("losing all nodes loses {}", risk.data_loss.text);
             findings.push(
                 Finding::new(Category::Unprotected, message, "protect --backup-to s3://BUCKET/FOLDER")

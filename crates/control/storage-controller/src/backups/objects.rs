@@ -39,7 +39,8 @@ pub(super) struct Objects {
     pub(super) revision: u64,
     /// The objects of the [`SELECTION_KINDS`].
     pub(super) world: World,
-    rehearsal_namespaces: BTreeSet<String>,
+    /// The namespaces of rehearsals and branches.
+    disposable: BTreeSet<String>,
 }
 
 /// Lists the cluster, or a namespace with its PVs and the StorageClasses.
@@ -88,7 +89,7 @@ pub(super) fn annotated(lines: &[u8]) -> Vec<ObjectRef> {
 async fn list_at_one_revision(client: &Client, scope: Option<&str>) -> kube::Result<Objects> {
     let mut objects = Objects::default();
     let mut custom = Catalogue::default();
-    // Namespaces are the first kind, so those of rehearsals are known before their contents.
+    // Namespaces are the first kind, so the disposable ones are known before their contents.
     for kind in KINDS.iter().copied().filter(|kind| !kind.ephemeral) {
         for object in list_kind(client, kind, scope, &mut objects.revision).await? {
             if (kind.group, kind.plural) == DEFINITIONS {
@@ -110,7 +111,7 @@ async fn list_at_one_revision(client: &Client, scope: Option<&str>) -> kube::Res
 
 impl Objects {
     fn includes(&self, namespace: &str, scope: Option<&str>) -> bool {
-        scope.map_or_else(|| !self.rehearsal_namespaces.contains(namespace), |scope| scope == namespace)
+        scope.map_or_else(|| !self.disposable.contains(namespace), |scope| scope == namespace)
     }
 
     fn push(&mut self, object: &Value) {
@@ -120,8 +121,10 @@ impl Objects {
 
     fn add_built_in(&mut self, kind: &str, object: Value, scope: Option<&str>) -> serde_json::Result<()> {
         let has_label = |label: &str| object["metadata"]["labels"][label].is_string();
-        if kind == "Namespace" && has_label(storage_plan::restore::REHEARSAL_LABEL) {
-            self.rehearsal_namespaces.insert(object.name().to_owned());
+        if kind == "Namespace"
+            && (has_label(storage_plan::restore::REHEARSAL_LABEL) || has_label(storage_plan::branch::LABEL))
+        {
+            self.disposable.insert(object.name().to_owned());
         }
         let is_included = match kind {
             _ if storage_plan::backup::csi::is_part_of_temporary_copy(kind, &object) => false,
@@ -132,6 +135,8 @@ impl Objects {
             "StorageClass" => true,
             // A restored cluster must not resolve the alerts of the original.
             "Alert" => false,
+            // It would have no namespace.
+            "Branch" => false,
             // A schedule keeps dozens of snapshots of each volume.
             "GroupSnapshot" | "VolumeSnapshot" | "VolumeSnapshotContent" => {
                 scope.is_none()

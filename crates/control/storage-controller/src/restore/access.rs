@@ -6,14 +6,15 @@ use plan_core::objects::namespace;
 use plan_core::quota::usage::QuotaItem;
 use serde_json::{Value, json};
 use storage_plan::backup::{SYSTEM_NAMESPACE, USER};
+use storage_plan::branch::Branch;
 use storage_plan::restore::{Restore, adapt, quota};
 
 use super::Job;
 use crate::context::CONTROLLER_USER;
 use crate::{Context, Error, ErrorContext, Result};
 
-/// The creator of a Restore.
-pub(super) struct Requester {
+/// The creator of a Restore or a Branch.
+pub(crate) struct Requester {
     client: kube::Client,
     user: UserInfo,
 }
@@ -28,12 +29,22 @@ impl Requester {
         Self { client: cx.client.clone(), user }
     }
 
+    /// An eviction must succeed even if the creator has lost their permissions.
+    pub(crate) fn of_branch(cx: &Context, branch: &Branch) -> Self {
+        let controller = UserInfo { username: Some(CONTROLLER_USER.to_owned()), ..UserInfo::default() };
+        let creator = branch.spec.requester.clone().unwrap_or_default();
+        Self {
+            client: cx.client.clone(),
+            user: if branch.status.evicted_from.is_some() { controller } else { creator },
+        }
+    }
+
     fn name(&self) -> &str {
         self.user.username.as_deref().filter(|name| !name.is_empty()).unwrap_or("system:anonymous")
     }
 
     /// Sends a request as the user, so that RBAC, escalation checks and admission apply.
-    async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
+    pub(crate) async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
         let mut request = Request::builder().method(method).uri(path);
         request = request.header("content-type", "application/json");
         // A header that is given as text must be ASCII.
@@ -47,7 +58,7 @@ impl Requester {
     }
 
     /// Returns whether the user has a permission. `resource` has the form `PLURAL[.GROUP][/SUBRESOURCE]`.
-    async fn may(&self, verb: &str, resource: &str, namespace: &str) -> Result<bool> {
+    pub(crate) async fn may(&self, verb: &str, resource: &str, namespace: &str) -> Result<bool> {
         let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
         let (resource, group) = resource.split_once('.').unwrap_or((resource, ""));
         let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": {
@@ -75,7 +86,7 @@ impl Job {
     pub(super) async fn authorize(&self) -> Result<()> {
         let source = self.restore.source_namespace();
         self.requester.require("create", "pods", source).await?;
-        if self.restore.spec.rehearsal.is_some() {
+        if self.restore.is_disposable() {
             return self.requester.require("create", "pods/exec", source).await;
         }
         for (verb, resource) in [("create", "pods"), ("delete", "pods"), ("update", "persistentvolumeclaims")]
@@ -85,8 +96,12 @@ impl Job {
         Ok(())
     }
 
-    /// Returns whether the user may restore every namespace. A schedule has only the rights of its namespace.
+    /// Returns whether the user may restore every namespace. A schedule has only the rights of its namespace, and
+    /// so has a branch, which other users can change.
     pub(super) async fn is_admin(&self) -> Result<bool> {
+        if self.restore.spec.branch.is_some() {
+            return Ok(false);
+        }
         if self.requester.name() == CONTROLLER_USER {
             return Ok(namespace(&self.restore.metadata) == SYSTEM_NAMESPACE);
         }
@@ -119,11 +134,11 @@ impl Job {
         Ok(quota::check(&self.cx.informers.world(), source, &added, self.cx.now())?)
     }
 
-    /// Writes to the target namespace. A rehearsal's namespace belongs to the controller.
+    /// Writes to the target namespace. That of a rehearsal or a branch belongs to the controller.
     pub(super) async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
-        match self.restore.spec.rehearsal {
-            Some(_) => informers::send_json(&self.cx.client, method, path, body).await,
-            None => self.requester.send(method, path, body).await,
+        if self.restore.is_disposable() {
+            return informers::send_json(&self.cx.client, method, path, body).await;
         }
+        self.requester.send(method, path, body).await
     }
 }

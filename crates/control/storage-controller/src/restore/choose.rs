@@ -159,7 +159,7 @@ impl Job {
         }
         let backup = source.backup.as_ref().map(|(backup, _)| backup);
         let mut names = match restore.spec.source() {
-            _ if restore.spec.rehearsal.is_some() => return Ok(Vec::new()),
+            _ if restore.is_disposable() => return Ok(Vec::new()),
             RestoreSource::Undo(_) => return Ok(Vec::new()),
             RestoreSource::GroupSnapshot(name) => [&[name.to_owned()], &restore.spec.include[..]].concat(),
             RestoreSource::Snapshots(names) => names.to_vec(),

@@ -35,7 +35,7 @@ impl Job {
                 // In an undo or an interrupted exchange, the staged volume may be the only copy of its data.
                 if restore.spec.undo.is_some() {
                     self.return_to_trash(target.clone()).await;
-                } else if volume.incomplete && restore.spec.rehearsal.is_none() {
+                } else if volume.incomplete && !restore.is_disposable() {
                     self.discard(&target, ReplaceStep::Trash).await;
                 } else {
                     self.discard(&target, ReplaceStep::Purge).await;
@@ -44,7 +44,9 @@ impl Job {
                     self.discard_unpacked(&target).await;
                 }
             }
-            if restore.status.replaced {
+            if restore.status.replaced && restore.spec.branch.is_some() {
+                self.discard(&target, ReplaceStep::Purge).await;
+            } else if restore.status.replaced {
                 self.trash_set_aside_source(&target).await;
             }
             targets.push(target);

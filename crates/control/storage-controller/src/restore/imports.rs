@@ -19,7 +19,8 @@ impl Job {
     /// Fails if a copy lacks an import of the original, and returns a warning for each that a shared one replaces.
     pub(super) async fn check_imports(&self, source: &Source) -> Result<Vec<String>> {
         let used = BTreeSet::from_iter(source.objects.iter().filter_map(adapt::pod_spec).flat_map(images_of));
-        if !self.restore.is_copy() || used.is_empty() {
+        // A branch can use the imports of its source.
+        if !self.restore.is_copy() || self.restore.spec.branch.is_some() || used.is_empty() {
             return Ok(Vec::new());
         }
         let refs = self.read_refs().await?;

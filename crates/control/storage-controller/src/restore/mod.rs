@@ -6,6 +6,7 @@
 mod access;
 mod choose;
 mod cleanup;
+mod copies;
 mod databases;
 mod gitops;
 mod groups;
@@ -33,7 +34,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::driver::Execute;
 use crate::{Context, Error, Result, decisions};
-use access::Requester;
+pub(crate) use access::Requester;
+pub(crate) use copies::{current_objects, plan_branch};
 use source::Source;
 
 /// A running restore.
@@ -126,6 +128,7 @@ impl Job {
                 self.adjust_databases(source);
                 self.restore_objects(source).await?;
                 self.reset_positions(source).await?;
+                self.adjust_to_refresh(source).await?;
                 // The objects come first. Otherwise a pod of the newer template could start, and migrate the older
                 // data.
                 self.release_claims().await?;

@@ -330,7 +330,7 @@ impl Job {
         let is_new = self.cx.informers.world().namespaces.get("", &self.namespace).is_none_or(|target| {
             target.metadata.creation_timestamp >= self.restore.metadata.creation_timestamp
         });
-        if is_new || !self.restore.spec.keep_objects {
+        if is_new || !self.restore.spec.keep_objects || self.restore.spec.branch.is_some() {
             self.revert(reverter, account).await?;
         }
         Ok(())

@@ -4,18 +4,15 @@ use std::time::Duration;
 
 use explain::warnings::LogRequest;
 use k8s_openapi::api::core::v1::Event;
-use plan_core::objects::{annotation, controller_of, name, namespace, uid};
+use plan_core::World;
+use plan_core::objects::{controller_of, name, namespace};
 use plan_core::workload::{Workload, WorkloadRef};
-use plan_core::{World, pods};
 use storage_plan::restore::{RestorePhase, Step, next_step};
-use tokio::io::AsyncReadExt;
-use tunnel::node_streams::{ContainerRef, ExecOptions, Output, StreamOptions};
+use tunnel::node_streams::ContainerRef;
 
 use super::Job;
-use crate::{Error, ErrorContext, Result};
-
-/// The number of bytes that are kept of each output stream.
-const MAX_OUTPUT: usize = 1024;
+use crate::exec::{self, read_tail};
+use crate::{Error, Result};
 
 /// The number of container logs that an explanation quotes.
 const MAX_LOGS: usize = 4;
@@ -77,11 +74,7 @@ impl Job {
         let container = self.first_container(&self.cx.informers.world());
         let container = container
             .ok_or_else(|| Error::Rejected("the workload has no pod to run the command in".to_owned()))?;
-        let streams = StreamOptions { stdout: true, stderr: true, ..StreamOptions::default() };
-        let node = self.cx.nodes.streams(&container.node)?;
-        let session = node.exec(&container, ExecOptions { command, streams }).await;
-        let session =
-            session.map_err(|status| Error::Other(status.message)).context("cannot start the command")?;
+        let session = exec::start(&self.cx, &container, command, false).await?;
         let (stdout, stderr, exit) =
             tokio::join!(read_tail(session.stdout), read_tail(session.stderr), session.exit);
         self.update_status(|status| status.output = stdout + &stderr).await?;
@@ -103,26 +96,6 @@ impl Job {
             .pods(world)
             .into_iter()
             .min_by_key(|pod| (name(&pod.metadata).len(), name(&pod.metadata)))?;
-        let first = &pods::spec(pod)?.containers.first()?.name;
-        Some(ContainerRef {
-            node: pods::node_name(pod)?.to_owned(),
-            namespace: self.namespace.clone(),
-            pod: name(&pod.metadata).to_owned(),
-            uid: uid(&pod.metadata).to_owned(),
-            container: annotation(&pod.metadata, "kubectl.kubernetes.io/default-container")
-                .unwrap_or(first)
-                .to_owned(),
-        })
+        exec::default_container(pod)
     }
-}
-
-async fn read_tail(output: Option<Output>) -> String {
-    let mut tail = Vec::new();
-    let mut buffer = [0; MAX_OUTPUT];
-    let Some(mut output) = output else { return String::new() };
-    while let Ok(count @ 1..) = output.read(&mut buffer).await {
-        tail.extend_from_slice(&buffer[..count]);
-        tail.drain(..tail.len().saturating_sub(MAX_OUTPUT));
-    }
-    String::from_utf8_lossy(&tail).into_owned()
 }

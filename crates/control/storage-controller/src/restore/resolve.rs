@@ -65,7 +65,7 @@ impl Job {
             warnings.extend(production::references(&source.saved, &source.objects));
         }
         let mut reverted = Vec::new();
-        if self.restore.spec.rehearsal.is_none() {
+        if !self.restore.is_disposable() {
             reverted = self.plan_objects(source, &mut warnings, &mut hazards).await?;
             warnings.extend(self.find_omitted(source).await?);
         }
@@ -108,7 +108,9 @@ impl Job {
         }
         self.save_operator_state(source).await?;
         self.set_finalizer(true).await?;
-        self.prepare_namespace(source).await?;
+        if self.restore.spec.branch.is_none() {
+            self.prepare_namespace(source).await?;
+        }
         self.enter(RestorePhase::Provisioning).await
     }
 

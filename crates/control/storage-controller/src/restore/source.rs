@@ -389,6 +389,7 @@ impl Job {
         self.leave_out_unstartable(&mut source)?;
         self.set_rehearsed_images(&mut source)?;
         self.admit_rehearsal(&source.objects).await?;
+        self.adjust_copy(&mut source)?;
         if self.restore.is_copy() && spec.rehearsal.is_none() {
             for resource in
                 source.objects.iter().map(|object| self.resource(object)).collect::<Result<BTreeSet<_>>>()?

@@ -24,7 +24,7 @@ const RESOURCES: [(&str, &str); 9] = [
     ("apis/apps/v1", "statefulsets deployments daemonsets"),
     (
         "apis/stead.dev/v1",
-        "alerts alertreceivers backups backuprepositories backupschedules restores groupsnapshots standbycopies volumemoves",
+        "alerts alertreceivers backups backuprepositories backupschedules branches restores groupsnapshots standbycopies volumemoves",
     ),
     ("apis/batch/v1", "jobs cronjobs"),
     ("apis/storage.k8s.io/v1", "storageclasses volumeattachments"),

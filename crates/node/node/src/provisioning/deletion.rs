@@ -8,6 +8,8 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::objects::annotation;
 use plan_core::storage::claim_record;
 use plan_core::{Action, ObjectRef};
+use storage_plan::group::SKIP_TRASH_ANNOTATION;
+use storage_plan::space::trash::RETENTION;
 use tokio::time::{sleep, timeout};
 
 use super::failure::Failure;
@@ -29,6 +31,9 @@ pub(super) async fn delete(host: &Host, volume: ObjectRef, disk: Option<String>)
         let name = volume.name.clone();
         let volumes = Arc::clone(&host.volumes);
         let object = host.informers.world().volumes.get("", &name).cloned();
+        let skips_trash = object
+            .as_ref()
+            .is_some_and(|object| annotation(&object.metadata, SKIP_TRASH_ANNOTATION) == Some("true"));
         let deleted = blocking(move || {
             let disk = volumes.on_disk(disk.as_deref().map(Path::new))?;
             let record =
@@ -41,10 +46,14 @@ pub(super) async fn delete(host: &Host, volume: ObjectRef, disk: Option<String>)
             {
                 disk.set_end_of_writes(&name, time)?;
             }
-            disk.delete(&name, SystemTime::now())
+            // The task that empties the trash does the slow removal. Backdating covers a restart before that.
+            disk.delete(&name, SystemTime::now() - if skips_trash { RETENTION } else { Duration::ZERO })
         })
         .await;
         deleted.map_err(|e| failed(e.to_string()))?;
+        if skips_trash {
+            host.expired_snapshots.add(volume.name.clone());
+        }
         host.trashed.lock().insert(volume.uid.clone());
     }
     let delete = Action::Delete { target: volume, resource_version: None, grace_period: None };

@@ -1,5 +1,5 @@
-//! The snapshots in the trash that stead has expired or thinned. Their space may be needed at once, so they are removed
-//! without the usual delay, and also while the clock is not trusted.
+//! The snapshots in the trash that stead has expired or thinned, and the volumes of branches. Their space may be needed
+//! at once, so they are removed without the usual delay, and also while the clock is not trusted.
 
 use std::collections::HashSet;
 

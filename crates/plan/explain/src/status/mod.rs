@@ -3,6 +3,7 @@
 //! Each finding is one line with one command. `stead why` and `stead risks` have the details.
 
 pub mod applications;
+mod branches;
 mod checklist;
 mod protection;
 
@@ -12,14 +13,14 @@ use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use plan_core::World;
-use plan_core::objects::label;
+use plan_core::namespaces::{is_branch, is_disposable};
 use plan_core::workload::{Workload, WorkloadRef};
 use serde::Serialize;
 use serde_json::Value;
 use storage_plan::backup::coverage::Catalog;
 use storage_plan::protection::{OtherData, is_candidate};
-use storage_plan::restore::REHEARSAL_LABEL;
 
+pub use self::branches::BranchSummary;
 use crate::stock::Unreplicated;
 use crate::stock::password::InitialPasswords;
 use crate::warnings::{self, AlertName};
@@ -64,6 +65,9 @@ pub struct Status {
     pub backed_up: usize,
     /// The findings.
     pub findings: Vec<Finding>,
+    /// The branches, whose own problems are reported only for their namespace.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub branches: Vec<BranchSummary>,
 }
 
 impl Finding {
@@ -91,15 +95,10 @@ impl Finding {
     }
 }
 
-/// Returns whether a namespace holds the temporary copy of a rehearsal, whose Restore reports the result.
-pub fn is_rehearsal(world: &World, namespace: &str) -> bool {
-    world.namespaces.get("", namespace).is_some_and(|found| label(&found.metadata, REHEARSAL_LABEL).is_some())
-}
-
 /// Examines one namespace, or the cluster.
 pub fn evaluate(world: &World, events: &[Event], namespace: Option<&str>, now: Timestamp) -> Status {
     let is_selected = |own: &str| {
-        (own.is_empty() || namespace.is_none_or(|wanted| wanted == own)) && !is_rehearsal(world, own)
+        (own.is_empty() || namespace.is_none_or(|wanted| wanted == own)) && !is_disposable(world, own)
     };
     let workloads: Vec<_> =
         Workload::all(world).filter(|workload| is_selected(workload.namespace())).collect();
@@ -114,17 +113,19 @@ pub fn evaluate(world: &World, events: &[Event], namespace: Option<&str>, now: T
     advice.extend(checklist::findings(world, &with_data, namespace.is_none()));
     advice.retain(|finding| is_selected(&finding.namespace));
     let mut findings = problems(world, events, namespace, now);
-    findings.retain(|finding| !is_rehearsal(world, &finding.namespace));
+    let is_requested = |own: &str| namespace == Some(own) && is_branch(world, own);
+    findings.retain(|finding| !is_disposable(world, &finding.namespace) || is_requested(&finding.namespace));
     findings.append(&mut advice);
     let coverage = with_data.iter().map(|workload| catalog.of_workload(*workload));
     let coverage = coverage.chain(others.iter().map(|data| data.coverage(&catalog)));
     let backed_up = coverage.filter(|coverage| coverage.backup().is_some()).count();
-    Status { workloads_with_data: with_data.len() + others.len(), backed_up, findings }
+    let branches = BranchSummary::all(world, namespace, now);
+    Status { workloads_with_data: with_data.len() + others.len(), backed_up, findings, branches }
 }
 
 /// Returns the findings about stock servers that do not replicate, or that ignore a changed password.
 pub fn stock_servers(world: &World, namespace: Option<&str>) -> Vec<Finding> {
-    let is_selected = |own: &str| namespace.is_none_or(|wanted| wanted == own) && !is_rehearsal(world, own);
+    let is_selected = |own: &str| namespace.is_none_or(|wanted| wanted == own) && !is_disposable(world, own);
     let mut findings = Vec::new();
     for workload in Workload::all(world).filter(|workload| is_selected(workload.namespace())) {
         let finding = |message| Finding::of_workload(Category::Unprotected, workload, message, "why");
@@ -196,14 +197,13 @@ fn problems(world: &World, events: &[Event], namespace: Option<&str>, now: Times
     findings
 }
 
-/// Returns whether an object belongs to a running rehearsal, or only waits for its turn in a repository.
+/// Returns whether an object belongs to a rehearsal or a branch, or only waits for its turn in a repository.
 fn is_routine(world: &World, kind: &str, ns: &str, name: &str) -> bool {
     match kind {
-        "Namespace" => is_rehearsal(world, name),
-        "Restore" => world
-            .restores
-            .get(ns, name)
-            .is_some_and(|restore| restore.spec.rehearsal.is_some() && restore.has_work()),
+        "Namespace" => is_disposable(world, name),
+        "Restore" => {
+            world.restores.get(ns, name).is_some_and(|restore| restore.is_disposable() && restore.has_work())
+        }
         "BackupMaintenance" => world.backup_maintenances.get(ns, name).is_some_and(|run| {
             !run.status.phase.is_finished() && run.spec.recover.is_none() && run.status.retries.is_none()
         }),

@@ -56,10 +56,8 @@ impl<'w> Server<'w> {
         let is_managed = annotation(meta, TEMPLATE_REVISION).is_some() || controller_of(meta).is_some();
         let containers =
             workload.pod_spec().filter(|_| !is_managed).into_iter().flat_map(|spec| &spec.containers);
-        containers.filter_map(move |container| {
-            let image = StockImage::of(container.image.as_deref()?)?;
-            runs_server(image, container).then_some(Self { image, workload, container })
-        })
+        containers
+            .filter_map(move |container| Some(Self { image: server_image(container)?, workload, container }))
     }
 
     /// Returns the name of the first pod, or a placeholder if a Deployment has none.
@@ -92,6 +90,11 @@ impl<'w> Server<'w> {
         let flag = namespace_flag(self.workload.namespace());
         Fix::run(Remedy::NewDatabase, text, format!("stead new {app} {target}{import} --apply{flag}"))
     }
+}
+
+/// Returns the stock image whose server a container runs.
+pub fn server_image(container: &Container) -> Option<&'static StockImage> {
+    StockImage::of(container.image.as_deref()?).filter(|image| runs_server(image, container))
 }
 
 /// Returns whether the container starts the server, and not a client or an unknown script.

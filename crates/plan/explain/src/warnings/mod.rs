@@ -32,14 +32,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
-use plan_core::namespaces::is_namespace_terminating;
+use plan_core::namespaces::{is_disposable, is_namespace_terminating};
 use plan_core::objects::namespace;
 use plan_core::{Change, Key, Object, World};
 use planner::alert::Alert;
 
 use crate::Explainer;
 use crate::measurements::Measurements;
-use crate::status::is_rehearsal;
 pub use evidence::Evidence;
 pub use listing::{ListedWarning, list};
 pub use logs::LogRequest;
@@ -177,7 +176,7 @@ impl Evaluator {
         protection::evaluate(inputs, self.protection.as_ref(), &mut found);
         found.warnings.retain(|warning| {
             !is_namespace_terminating(inputs.world, &warning.key.namespace)
-                && !is_rehearsal(inputs.world, &warning.key.namespace)
+                && !is_disposable(inputs.world, &warning.key.namespace)
                 && keys.insert(warning.key.clone())
         });
         found.unchanged.retain(|key| !keys.contains(key));

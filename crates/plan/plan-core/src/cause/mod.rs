@@ -43,6 +43,8 @@ pub enum WaitCause {
     Storage(StorageWait),
     /// A wait of a Restore.
     Restore(RestoreWait),
+    /// A refresh of a Branch that is running or has failed, described after the Branch's name.
+    Branch(String),
     /// A wait of a VolumeMove.
     Move(MoveWait),
     /// A problem of a StandbyCopy.

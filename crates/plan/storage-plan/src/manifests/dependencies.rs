@@ -25,15 +25,17 @@ pub const KINDS: &[&str] = &[
 ];
 
 /// A reference in a pod spec or a ServiceAccount.
-pub(crate) struct Reference<'v> {
-    pub(crate) kind: &'static str,
-    pub(crate) name: &'v str,
+pub struct Reference<'v> {
+    /// `Secret` or `ConfigMap`.
+    pub kind: &'static str,
+    /// The object's name.
+    pub name: &'v str,
     source: &'v Value,
 }
 
 impl Reference<'_> {
     /// Returns whether pods receive this key of the Secret or ConfigMap.
-    pub(crate) fn includes(&self, key: &str) -> bool {
+    pub fn includes(&self, key: &str) -> bool {
         let mut keys =
             list(&self.source["items"]).chain([self.source]).filter_map(|item| item.get("key")).peekable();
         keys.peek().is_none() || keys.any(|selected| selected == key)
@@ -41,7 +43,7 @@ impl Reference<'_> {
 }
 
 /// Returns the references below a value.
-pub(crate) fn references(value: &Value) -> Vec<Reference<'_>> {
+pub fn references(value: &Value) -> Vec<Reference<'_>> {
     let mut found: Vec<_> = list(value).flat_map(references).collect();
     for (field, value) in value.as_object().into_iter().flatten() {
         let kind = match field.as_str() {

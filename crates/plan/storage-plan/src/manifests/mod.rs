@@ -23,11 +23,13 @@ pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-pub(crate) fn items<'v>(object: &'v mut Value, field: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
+/// Returns the items of a field that is a list.
+pub fn items<'v>(object: &'v mut Value, field: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
     object.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-pub(crate) fn remove(object: &mut Value, fields: &[&str]) {
+/// Removes fields from an object.
+pub fn remove(object: &mut Value, fields: &[&str]) {
     if let Some(object) = object.as_object_mut() {
         object.retain(|field, _| !fields.contains(&field.as_str()));
     }

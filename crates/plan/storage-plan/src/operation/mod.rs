@@ -4,6 +4,7 @@
 //! Only the wait for a node starts again, because every node has to connect to the new leader.
 
 pub mod backup;
+pub mod branch;
 mod failure;
 pub mod group_snapshot;
 pub mod maintenance;
@@ -115,6 +116,7 @@ has_status! {
     backups: backup::{Backup, BackupStatus};
     backup_maintenances: maintenance::{BackupMaintenance, BackupMaintenanceStatus};
     backup_repositories: backup::{BackupRepository, BackupRepositoryStatus};
+    branches: branch::{Branch, BranchStatus};
     group_snapshots: group::{GroupSnapshot, GroupSnapshotStatus};
     restores: restore::{Restore, RestoreStatus};
     snapshot_schedules: group::{SnapshotSchedule, SnapshotScheduleStatus};

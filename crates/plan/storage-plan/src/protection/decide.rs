@@ -6,7 +6,7 @@ use apimachinery::annotations::REPLICATION;
 use apimachinery::replication::Replication;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use plan_core::namespaces::is_self_or_namespace_terminating;
+use plan_core::namespaces::{is_disposable, is_self_or_namespace_terminating};
 use plan_core::nodes::workload_nodes;
 use plan_core::objects::{annotation, controller_of, label, name};
 use plan_core::storage::matching::volume_of;
@@ -20,8 +20,8 @@ use super::{Desired, Entry, LABEL, schedule_key, standby_interval};
 use crate::backup::selection::skip_reason;
 use crate::backup::{EXCLUDE_ANNOTATION, ProtectedWorkload};
 use crate::placement::home;
+use crate::restore::adapt;
 use crate::restore::application::rehearsal::needs_operator;
-use crate::restore::{REHEARSAL_LABEL, adapt};
 use crate::standby;
 use crate::volume_move::Unit;
 
@@ -47,12 +47,11 @@ pub(super) fn is_excluded(claim: &PersistentVolumeClaim) -> bool {
 
 /// Returns whether a workload has data in PVCs that deserves protection.
 pub fn is_candidate(world: &World, workload: Workload<'_>) -> bool {
-    let namespace = world.namespaces.get("", workload.namespace());
     workload
         .claims(world)
         .any(|claim| plan_core::phases::claim_phase(claim) == Some("Bound") && !is_excluded(claim))
         && !is_self_or_namespace_terminating(world, workload.metadata())
-        && namespace.is_none_or(|namespace| label(&namespace.metadata, REHEARSAL_LABEL).is_none())
+        && !is_disposable(world, workload.namespace())
 }
 
 /// Returns whether the workload's members have each other's data, so that a standby copy would only do harm.

@@ -9,6 +9,7 @@
 //! **Invariant: a standby copy is withdrawn only with its protection, and while its volume's node and disk are
 //! available.**
 
+pub mod branches;
 mod decide;
 mod groups;
 mod other_data;
@@ -166,6 +167,7 @@ pub fn plan(world: &World, usage: &Usage, now: Timestamp, steady_for: SignedDura
             plan.actions.push(guarded_patch(&**volume, patch));
         }
     }
+    plan.actions.extend(branches::evictions(world, usage, now));
     plan.actions.extend(report::record_entries(world, usage, &snapshots, &desired.entries));
     Round { deletions: deletions(world, usage, &snapshots, &budget, now, steady_for), actions: plan.actions }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use plan_core::namespaces::is_self_or_namespace_terminating;
-use plan_core::objects::{label, name, namespace};
+use plan_core::namespaces::{is_disposable, is_self_or_namespace_terminating};
+use plan_core::objects::{name, namespace};
 use plan_core::operator::ResourceRef;
 use plan_core::phases::claim_phase;
 use plan_core::workload::WorkloadRef;
@@ -12,7 +12,7 @@ use plan_core::{World, group};
 
 use crate::backup::coverage::{Catalog, Coverage};
 use crate::backup::selection::is_excluded;
-use crate::restore::{REHEARSAL_LABEL, is_ephemeral_claim};
+use crate::restore::is_ephemeral_claim;
 
 /// A consistency group with data, and without a StatefulSet or Deployment.
 #[derive(Clone, Debug)]
@@ -33,9 +33,7 @@ impl<'w> OtherData<'w> {
 
     /// Returns the data of a group, unless it has none to protect, or belongs to a StatefulSet or a Deployment.
     pub(super) fn of(world: &'w World, group: &group::Group) -> Option<Self> {
-        let namespace = world.namespaces.get("", &group.namespace);
-        let is_rehearsal = namespace.is_some_and(|found| label(&found.metadata, REHEARSAL_LABEL).is_some());
-        if is_rehearsal || group.workloads().next().is_some() {
+        if is_disposable(world, &group.namespace) || group.workloads().next().is_some() {
             return None;
         }
         let has_data = |claim: &&PersistentVolumeClaim| {

@@ -32,7 +32,8 @@ pub fn pod_spec(object: &Value) -> Option<&Value> {
     object.pointer(pod_spec_pointer(kind(object))?)
 }
 
-pub(super) fn pod_spec_pointer(kind: &str) -> Option<&'static str> {
+/// Returns the JSON pointer to the pod spec in objects of a kind.
+pub fn pod_spec_pointer(kind: &str) -> Option<&'static str> {
     Some(match kind {
         "Pod" => "/spec",
         "CronJob" => "/spec/jobTemplate/spec/template/spec",
@@ -212,7 +213,9 @@ pub fn namespace(world: &World, restore: &Restore, saved: &Value) -> Value {
         labels.retain(|key, _| key.starts_with("pod-security.kubernetes.io/"));
         labels.insert(POD_PRIORITY.to_owned(), NON_PREEMPTING.into());
     }
-    let annotations = if restore.is_copy() { None } else { saved.meta_map("annotations") };
+    let is_branch =
+        labels.remove(stead_api::branch::LABEL).is_some() || saved.label(stead_api::branch::LABEL).is_some();
+    let annotations = if restore.is_copy() || is_branch { None } else { saved.meta_map("annotations") };
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": restore.target_namespace(), "labels": labels,
         "annotations": annotations,
         "managedFields": saved["metadata"]["managedFields"]}})

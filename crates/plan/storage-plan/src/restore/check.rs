@@ -155,7 +155,7 @@ fn plan_volume(
     let is_held = held_by(claim).is_some();
     // A copy must not overwrite data that the target namespace already has. A held PVC is the incomplete result of an
     // earlier attempt.
-    if restore.is_copy() && !is_held {
+    if restore.is_copy() && !is_held && restore.spec.branch.is_none() {
         return Err(Rejection::ClaimExists { namespace, claim: empty.claim });
     }
     let (volume, node) = placement::locate(world, &namespace, claim_name)?;

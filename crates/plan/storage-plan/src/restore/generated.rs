@@ -53,6 +53,13 @@ pub fn is_role_record(object: &Value, objects: &[Value]) -> bool {
     kind(object) == "ConfigMap" && objects.iter().any(is_owner)
 }
 
+/// Returns the names of the ConfigMaps in which Patroni describes a generated database's data. It recreates them.
+pub fn patroni_records(set: &Value) -> impl Iterator<Item = String> {
+    let is_postgres = is_database(set) && set.label(IDENTITY_LABELS[0]) == Some("postgres");
+    let endings = ROLE_RECORDS.into_iter().chain(["-config"]).filter(move |_| is_postgres);
+    endings.map(|ending| format!("{}{ending}", set.name()))
+}
+
 /// Returns the companions of the databases among `selected`, in creation order. `saved` has the whole namespace.
 pub fn companions(saved: &[Value], selected: &[Value]) -> Vec<Value> {
     let databases: Vec<&Value> = selected.iter().filter(|object| is_database(object)).collect();

@@ -67,9 +67,10 @@ pub fn acceptable(hazard: Hazard, result: &str) -> Hazard {
     hazard.with_choice(&["--accept", &reason], result)
 }
 
-/// Returns the hazards that stop a restore. A rehearsal has none, because it changes nothing that lasts.
+/// Returns the hazards that stop a restore. Rehearsals and branches have none, because they change only copies.
 pub fn unaccepted(spec: &RestoreSpec, mut hazards: Vec<Hazard>) -> Vec<Hazard> {
-    hazards.retain(|hazard| spec.rehearsal.is_none() && !spec.accept.contains(&hazard.reason));
+    let is_disposable = spec.rehearsal.is_some() || spec.branch.is_some();
+    hazards.retain(|hazard| !is_disposable && !spec.accept.contains(&hazard.reason));
     let mut distinct = Vec::new();
     for hazard in hazards {
         // An undo reverses exactly the part that the user has accepted.

@@ -43,7 +43,7 @@ pub fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> World {
 }
 
 /// Returns a world with the objects whose kind is wanted.
-pub(super) fn world_with<'o>(
+pub fn world_with<'o>(
     objects: impl IntoIterator<Item = &'o Value>,
     is_wanted: impl Fn(&str) -> bool,
 ) -> World {

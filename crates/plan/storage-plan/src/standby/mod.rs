@@ -93,6 +93,10 @@ fn is_relocated(copy: &StandbyCopy) -> bool {
 /// Returns the sync interval if the volume must have a standby copy. A copy outlives its StorageClass, which is deleted
 /// and recreated to change a parameter.
 pub fn interval(world: &World, volume: &PersistentVolume) -> Option<Duration> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref().and_then(|claim| claim.namespace.as_deref());
+    if claim.is_some_and(|namespace| plan_core::namespaces::is_branch(world, namespace)) {
+        return None;
+    }
     let class = world.storage_classes.get("", volume.spec.as_ref()?.storage_class_name.as_ref()?);
     match class.filter(|class| class.provisioner == PROVISIONER).map(|class| Parameters::from_class(class)) {
         Some(Ok(parameters)) => {

@@ -9,8 +9,9 @@ use stead_api::backup::Phase;
 
 use crate::value::{items, set, text};
 
-/// The kinds that run once.
-const OPERATIONS: [&str; 5] = ["Backup", "BackupMaintenance", "GroupSnapshot", "Restore", "VolumeMove"];
+/// The kinds that run once, or for each refresh.
+const OPERATIONS: [&str; 6] =
+    ["Backup", "BackupMaintenance", "Branch", "GroupSnapshot", "Restore", "VolumeMove"];
 const DERIVED_TYPES: [&str; 4] = ["Complete", "Failed", "Stalled", "Reconciling"];
 /// Keeps a message within the 32Ki bytes that a condition may have.
 const MAX_MESSAGE_CHARS: usize = 8 * 1024;
@@ -25,7 +26,9 @@ pub(super) fn derive(object: &mut Value) {
     let phase = status["phase"].as_str().unwrap_or("Pending");
     let finished = status.get("completionTime").or(status.get("lastTransitionTime")).unwrap_or(created);
     // Every kind of operation has the final phases of a backup, and may have other ones before.
-    let (states, since): (&[_], _) = match Phase::parse(phase) {
+    let outcome =
+        if matches!(phase, "Planned" | "Ready") { Some(Phase::Completed) } else { Phase::parse(phase) };
+    let (states, since): (&[_], _) = match outcome {
         Some(Phase::Completed) => (&[("Complete", "True"), ("Reconciling", "False")], finished),
         Some(Phase::Failed | Phase::Partial) => {
             (&[("Failed", "True"), ("Stalled", "True"), ("Reconciling", "False")], finished)

@@ -5,6 +5,7 @@ pub(super) mod backup;
 pub(super) mod backup_maintenance;
 pub(super) mod backup_repository;
 pub(super) mod backup_schedule;
+pub(super) mod branch;
 mod conditions;
 pub(super) mod group_snapshot;
 pub(super) mod restore;
@@ -130,6 +131,61 @@ impl Strategy for Rules {
     fn row(&self, object: &Value, now: Timestamp) -> Vec<Value> {
         [vec![print::name(object)], (self.cells)(&normalized(object), now), vec![print::age(object, now)]]
             .concat()
+    }
+}
+
+/// The strategy of a kind whose controller acts with the permissions of the object's creator.
+struct Requested {
+    rules: Rules,
+    /// Validates an update, given the path of the spec, the new spec and the old one.
+    validate_change: fn(&mut Errors, &Path, &Value, &Value),
+}
+
+impl Strategy for Requested {
+    fn set_requester(&self, object: &mut Value, user: &Value) {
+        if let Some(spec) = crate::value::object(object, "spec") {
+            crate::value::set_or_remove(spec, "requester", user);
+        }
+    }
+
+    fn prepare_for_create(&self, object: &mut Value) {
+        self.rules.prepare_for_create(object);
+    }
+
+    fn prepare_for_update(&self, new: &mut Value, old: &Value) {
+        self.set_requester(new, &old["spec"]["requester"]);
+        self.rules.prepare_for_update(new, old);
+    }
+
+    fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
+        self.rules.prepare_for_status_update(new, old);
+    }
+
+    fn validate(&self, object: &Value) -> Vec<FieldError> {
+        Strategy::validate(&self.rules, object)
+    }
+
+    fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
+        let mut errors = self.rules.validate_update(new, old);
+        (self.validate_change)(
+            &mut errors,
+            &Path::new("spec"),
+            &normalized(new)["spec"],
+            &normalized(old)["spec"],
+        );
+        errors
+    }
+
+    fn validate_status(&self, new: &Value, old: &Value) -> Vec<FieldError> {
+        self.rules.validate_status(new, old)
+    }
+
+    fn columns(&self) -> &'static [Column] {
+        self.rules.columns
+    }
+
+    fn row(&self, object: &Value, now: Timestamp) -> Vec<Value> {
+        self.rules.row(object, now)
     }
 }
 

@@ -5,14 +5,17 @@ use apimachinery::names::{self, parse_selection};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::Rules;
+use super::{Requested, Rules};
 use crate::check::{self, ErrorList, Errors};
-use crate::kind::{Column, Kind, Strategy};
+use crate::kind::{Column, Kind};
 use crate::print::{self, AGE, NAME, column};
 use crate::value::{items, text};
 
 /// The registry entry for Restore.
-pub(crate) static KIND: Kind = super::kind(["Restore", "restore", "restores"], &RestoreStrategy);
+pub(crate) static KIND: Kind = super::kind(
+    ["Restore", "restore", "restores"],
+    &Requested { rules: RULES, validate_change: |_, _, _, _| {} },
+);
 
 const RULES: Rules = Rules { validate, is_spec_immutable: true, columns: COLUMNS, cells };
 
@@ -33,54 +36,11 @@ const CONFLICTS: &[(&str, &[&str])] = &[
     ("groupSnapshot", &["undo", "snapshots", "copies", "at"]),
     ("copies", &["undo", "snapshots", "at", "rehearsal"]),
     ("newest", &["undo", "snapshots", "groupSnapshot", "copies", "repository", "backup", "rehearsal"]),
-    ("include", &["backup", "toNamespace", "rehearsal"]),
+    ("include", &["backup", "rehearsal"]),
+    ("branch", &["undo", "snapshots", "copies", "backup", "rehearsal", "noIsolation", "fromNamespace"]),
     ("rehearsal", &["toNamespace", "noIsolation"]),
     ("backup", &["at"]),
 ];
-
-/// Adds the requester to the shared rules.
-struct RestoreStrategy;
-
-impl Strategy for RestoreStrategy {
-    fn set_requester(&self, restore: &mut Value, user: &Value) {
-        if let Some(spec) = crate::value::object(restore, "spec") {
-            crate::value::set_or_remove(spec, "requester", user);
-        }
-    }
-
-    fn prepare_for_create(&self, restore: &mut Value) {
-        RULES.prepare_for_create(restore);
-    }
-
-    fn prepare_for_update(&self, new: &mut Value, old: &Value) {
-        self.set_requester(new, &old["spec"]["requester"]);
-        RULES.prepare_for_update(new, old);
-    }
-
-    fn prepare_for_status_update(&self, new: &mut Value, old: &Value) {
-        RULES.prepare_for_status_update(new, old);
-    }
-
-    fn validate(&self, restore: &Value) -> Vec<FieldError> {
-        Strategy::validate(&RULES, restore)
-    }
-
-    fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        RULES.validate_update(new, old)
-    }
-
-    fn validate_status(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        RULES.validate_status(new, old)
-    }
-
-    fn columns(&self) -> &'static [Column] {
-        COLUMNS
-    }
-
-    fn row(&self, restore: &Value, now: Timestamp) -> Vec<Value> {
-        RULES.row(restore, now)
-    }
-}
 
 fn validate(errors: &mut Errors, path: &Path, restore: &Value) {
     let spec = &restore["spec"];
@@ -112,7 +72,20 @@ fn validate(errors: &mut Errors, path: &Path, restore: &Value) {
             "requires sts/NAME or deploy/NAME as the first entry of spec.only",
         ));
     }
-    if only.is_empty() && !spec["groupSnapshot"].is_null() {
+    let is_for_branch = !spec["branch"].is_null();
+    if !is_for_branch && !spec["include"].is_null() && !spec["toNamespace"].is_null() {
+        errors.add(FieldError::forbidden(
+            &path.child("toNamespace"),
+            "may not be set together with spec.include",
+        ));
+    }
+    if spec["toNamespace"].is_null() && (is_for_branch || !spec["copySecrets"].is_null()) {
+        errors.add(FieldError::required(
+            &path.child("toNamespace"),
+            "spec.branch and spec.copySecrets describe a copy",
+        ));
+    }
+    if only.is_empty() && !spec["groupSnapshot"].is_null() && !is_for_branch {
         errors.add(FieldError::required(&path.child("only"), "name the workload whose data is restored"));
     }
     if !items(&spec["include"]).is_empty() && spec["groupSnapshot"].is_null() {

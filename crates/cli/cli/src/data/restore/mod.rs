@@ -41,6 +41,9 @@ pub struct Restore {
     /// Restore an isolated copy into this namespace, instead of in place
     #[arg(long, value_name = "NAMESPACE")]
     to_namespace: Option<String>,
+    /// A copied Secret that the users of the copy may read; `user add` refuses a namespace with others
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "to_namespace")]
+    copy_secret: Vec<String>,
     /// Reverse the last restore or promotion
     #[arg(long, conflicts_with_all = ["at", "from", "to_namespace"])]
     undo: bool,
@@ -115,6 +118,7 @@ impl Restore {
     fn spec(&self) -> RestoreSpec {
         RestoreSpec {
             to_namespace: self.to_namespace.clone(),
+            copy_secrets: self.copy_secret.clone(),
             keep_objects: self.keep_objects,
             restore_access: self.restore_access,
             accept: self.accept.clone(),

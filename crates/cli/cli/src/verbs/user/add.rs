@@ -2,10 +2,12 @@
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::names::dns1123_subdomain;
+use apimachinery::value::items;
 use jiff::SignedDuration;
 use registry::rbac::{Rule, USER_ACCOUNT_PREFIX};
 use serde_json::{Value, json};
-use stead_api::change::ChangePlan;
+use stead_api::branch::COPIED_FROM;
+use stead_api::change::{ChangePlan, Hazard};
 
 use super::isolation::{self, ENFORCE, Role};
 use super::kubeconfig::{self, Cluster};
@@ -56,6 +58,7 @@ impl Add {
         let cluster = Cluster::find(session, self.server.as_deref()).await?;
         let plan = self.plan(session, &role).await?;
         session.check_hazards(&plan)?;
+        session.check_hazards(&self.check_copied_secrets(session).await?)?;
         let account = self.create_account(session).await?;
         // The label precedes the binding, so that an interrupted command grants nothing.
         let grant = async {
@@ -94,6 +97,34 @@ impl Add {
         } else {
             isolation::plan(role, &scope::read(session).await?)
         })
+    }
+
+    /// Returns a hazard if the namespace has Secrets of the one from which it was restored.
+    async fn check_copied_secrets(&self, session: &Session) -> Result<ChangePlan, Error> {
+        let (ns, mut plan) = (&session.namespace, ChangePlan::default());
+        if self.all_namespaces {
+            return Ok(plan);
+        }
+        let list = match session.api.get(&session.resource("secrets").await?.collection(Some(ns))).await {
+            // The user cannot grant more than they have.
+            Err(error) if error.is_forbidden() => return Ok(plan),
+            response => response?,
+        };
+        let copied = Vec::from_iter(
+            items(&list["items"]).iter().filter(|secret| secret.annotation(COPIED_FROM).is_some()),
+        );
+        if let Some(source) = copied.first().and_then(|secret| secret.annotation(COPIED_FROM)) {
+            let names = Vec::from_iter(copied.iter().map(|secret| secret.name())).join(" ");
+            let release = session.suggest(&format!("annotate secret {names} {COPIED_FROM}-"));
+            plan.hazards.push(Hazard::new(
+                "CopiedSecret",
+                format!(
+                    "namespace {ns} has Secrets of namespace {source}, which the user could use there: use `stead branch \
+                     create` instead, replace them, or release them with `{release}`"
+                ),
+            ));
+        }
+        Ok(plan)
     }
 
     /// Returns the role and its kind. A ClusterRole takes precedence, so that a namespace cannot redefine `view`.

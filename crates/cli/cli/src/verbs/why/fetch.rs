@@ -23,7 +23,7 @@ use crate::session::Session;
 pub(super) const CLUSTER_WIDE_KINDS: &[&str] = &["Pod", "PersistentVolumeClaim"];
 /// Kinds whose objects can concern other namespaces.
 const SHARED_KINDS: &[&str] =
-    &["Alert", "CSIStorageCapacity", "Backup", "BackupSchedule", "BackupMaintenance"];
+    &["Alert", "CSIStorageCapacity", "Backup", "BackupSchedule", "BackupMaintenance", "Branch"];
 /// Nodes are hidden if only some pods are visible, because scheduling cannot be explained then.
 pub(super) const NODE: KindName = ("v1", "Node");
 /// The kind of node heartbeats.

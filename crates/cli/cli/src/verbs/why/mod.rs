@@ -7,6 +7,7 @@ mod outdated;
 pub(super) mod snapshots;
 pub(super) mod stock;
 
+use explain::status::BranchSummary;
 use explain::warnings::{self, ListedWarning};
 use explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
 use jiff::Timestamp;
@@ -15,6 +16,7 @@ use plan_core::World;
 use plan_core::servers::Servers;
 use registry::GC_KINDS;
 use serde_json::{Value, json};
+use stead_api::branch::BranchPhase;
 
 use crate::error::Error;
 use crate::output::Format;
@@ -151,6 +153,15 @@ impl Why {
         for (namespace, last) in &found.backups {
             let prefix = if self.all_namespaces { format!("namespace {namespace}: ") } else { String::new() };
             text += &format!("{prefix}{}\n", last.text);
+        }
+        let mut branches = BranchSummary::all(&world, namespace, Timestamp::now());
+        branches
+            .retain(|branch| kind.is_none_or(|kind| kind == "Branch") && branch.phase == BranchPhase::Ready);
+        if !branches.is_empty() {
+            text.extend(
+                branches.iter().map(|branch| format!("branch/{} {}\n", branch.name, branch.description)),
+            );
+            data["branches"] = json!(branches);
         }
         if !found.crashes.is_empty() {
             let mut crashes = Chain { causes: found.crashes };

@@ -15,11 +15,11 @@ use crate::restore::adapt::{self, id};
 use crate::restore::check::Selected;
 use crate::restore::{Rejection, Restore, selection};
 
-/// Returns the entries of `spec.only`. A rehearsal also gets the stateless workloads that those may need, such as a
-/// cache. `objects` has the whole namespace.
+/// Returns the entries of `spec.only`. A rehearsal or a branch also gets the stateless workloads that those may need,
+/// such as a cache. `objects` has the whole namespace.
 pub fn with_stateless(objects: &[Value], restore: &Restore) -> Vec<String> {
     let mut only = restore.spec.only.clone();
-    if restore.spec.rehearsal.is_none() {
+    if !restore.is_disposable() {
         return only;
     }
     let world = selection::world_with(objects, |kind| related::KINDS.contains(&kind));
