@@ -12,6 +12,7 @@ mod alerts;
 mod audit;
 mod autoscaling;
 mod backups;
+mod branches;
 mod browser;
 mod certificates;
 mod chaos;
