@@ -1,12 +1,13 @@
-/** The findings of `stead status`, each with its next command. */
+/** The findings of `stead status`, each with its next command, and its branches. */
 
 import type { VNode } from "preact";
 
 import type { Cluster } from "../cluster.ts";
 import { messageOf } from "../data/server.ts";
-import { fetchFindings } from "../data/status.ts";
+import { fetchStatus } from "../data/status.ts";
 import { groupFindings } from "../model/findings.ts";
 import { idOf, type Workload } from "../model/workload.ts";
+import { Branches } from "./branches.tsx";
 import { Command, withCode } from "./common.tsx";
 import { useDebounced, usePoll } from "./hooks.ts";
 import { Section, useLimit } from "./section.tsx";
@@ -21,13 +22,14 @@ export function Findings({ cluster, workloads }: { cluster: Cluster; workloads: 
   const { onlyNamespace } = cluster;
   const states = workloads.map((each) => `${idOf(each)} ${each.health.state} ${each.backup === undefined}`);
   const key = useDebounced([onlyNamespace, ...states].join());
-  const { value, error } = usePoll(key, POLL_INTERVAL, () => fetchFindings(onlyNamespace));
+  const { value: report, error } = usePoll(key, POLL_INTERVAL, () => fetchStatus(onlyNamespace));
+  const value = report?.findings;
   const [shown, more] = useLimit(groupFindings(value ?? []), INITIAL_FINDINGS);
   if (value === undefined) {
     const text = error ? `The findings cannot be read: ${messageOf(error)}` : "Loading…";
     return <Section title="Findings"><p class="placeholder">{text}</p></Section>;
   }
-  return (
+  const findings = (
     <Section title="Findings" note={error ? "may be outdated" : `${value.length} from stead status`}>
       {value.length === 0 && <p class="placeholder"><StatusIcon state="ready" />Nothing is broken or unprotected.</p>}
       <ul class="problems">
@@ -45,4 +47,5 @@ export function Findings({ cluster, workloads }: { cluster: Cluster; workloads: 
       {more}
     </Section>
   );
+  return <>{findings}<Branches items={report?.branches ?? []} /></>;
 }
