@@ -4,6 +4,7 @@
 member=${PLAINTEXT:+member}
 member=${member:-default}
 domain=$NAME-pods.$NAMESPACE.svc
+servers=$(< /scripts/replicas)  # Scaling changes this file, and restarts no pod
 # Lookups block Redis and Sentinel, so those of a missing pod must not try the node's search domains
 if [[ $(< /etc/resolv.conf) =~ \ svc\.([^[:space:]]+) ]]; then
   export LOCALDOMAIN=${BASH_REMATCH[1]}
@@ -15,7 +16,7 @@ remote() {
 }
 # Prints the field $1 of the INFO output $2
 field() { [[ $2 =~ [[:space:]]$1:([^[:space:]]*) ]] && echo "${BASH_REMATCH[1]}"; }
-other_pods() { seq -f "$NAME-%g" 0 $((SERVERS - 1)) | grep -vx "$HOSTNAME"; }
+other_pods() { seq -f "$NAME-%g" 0 $((servers - 1)) | grep -vx "$HOSTNAME"; }
 elected() { sentinel sentinel get-master-addr-by-name "$NAME" | sed -n '1s/\..*//p' | grep .; }
 has_eligible_replica() {
   local pod
@@ -24,6 +25,7 @@ has_eligible_replica() {
   done
   return 1
 }
+record_servers() { echo "$servers" > /data/servers.new && sync /data/servers.new && mv /data/servers{.new,}; }
 # Changes when a mounted Secret is updated
 secrets_version() { readlink /tls/..data /credentials/..data; }
 is_current() { [[ /tls/..data -ef /tls/${1%$'\n'*} && /credentials/..data -ef /credentials/${1#*$'\n'} ]]; }

@@ -5,8 +5,9 @@ set -u
 touch /run/redis/stopping
 server config set replica-priority 0 || exit 0
 if [[ $(server role) != master* ]]; then
-  # If a scale-down removes the primary, the rollout must not restart its successors during the handover
+  # If a scale-down removes the primary, no other server must stop during the handover
   while primary=$(elected) && [[ $SECONDS -lt 30 && ${primary##*-} -ge $(< /scripts/replicas) ]]; do sleep 0.5; done
+  [ "${HOSTNAME##*-}" -lt "$(< /scripts/replicas)" ] || sleep 3  # The primary lowers its rule meanwhile
   exit 0
 fi
 sleep 1  # Replicas that stop at the same time become ineligible

@@ -14,7 +14,7 @@ report_absent_primary() {
 # The field exists only if writes need replicas
 lacks_replicas() {
   local replicas needed
-  replicas=$(field min_slaves_good_slaves "$info") && ((replicas < SERVERS - 1)) &&
+  replicas=$(field min_slaves_good_slaves "$info") && ((replicas < ${servers:?} - 1)) &&
     needed=$(server config get min-replicas-to-write) && ((replicas < ${needed##*$'\n'}))
 }
 is_full() {

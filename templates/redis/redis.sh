@@ -45,12 +45,14 @@ while sleep 2; do
     loaded=$current
     echo "reloaded the certificate and the users"
   fi
-  # During a scale-down, the primary must not require the removed replicas until its own restart
-  if read -r servers < /scripts/replicas && [ "$servers" -lt "$SERVERS" ] &&
-    [[ $(server config get min-replicas-to-write 2>&1) == *$'\n'$((SERVERS / 2)) && ! -e /run/redis/stopping ]]; then
-    server config set min-replicas-to-write $((servers / 2)) > /dev/null && SERVERS=$servers
-  fi
 done &
+
+# A volume without a record is new, and gets the rule for all servers. A --setting replaces that of quorum.sh
+if [[ ! " ${*,,} " =~ \ --min-(replicas|slaves)-to-write\  ]]; then
+  [[ $(cat /data/servers 2> /dev/null) == [1-"${servers:?}"] ]] || record_servers
+  set -- --min-replicas-to-write $(($(< /data/servers) / 2)) "$@"
+  bash /scripts/quorum.sh &
+fi
 
 # Replication offsets do not survive a restart, so the time of the last write is published for survey.sh. A lagging
 # replica's writes are older than its files, so it publishes the time when it fell behind

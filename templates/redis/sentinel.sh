@@ -6,11 +6,11 @@ trap 'exit 1' TERM
 state() {
   if grep -Iqs '^sentinel monitor ' /data/sentinel.conf; then  # It exists, and is not damaged
     grep '^sentinel monitor ' /data/sentinel.conf
-    grep -E "^sentinel (myid|[a-z]+-epoch|known-[a-z]+ $NAME $NAME-[0-$((SERVERS - 1))]\.[^ ]*) " /data/sentinel.conf
+    grep -E "^sentinel (myid|[a-z]+-epoch|known-[a-z]+ $NAME $NAME-[0-$((servers - 1))]\.[^ ]*) " /data/sentinel.conf
   else
     echo "sentinel monitor $NAME $(< /run/redis/primary).${domain:?} 6379 1"
     echo "sentinel current-epoch $(< /run/redis/election)"
-  fi | sed -E "s/\.[^ ]*\.svc /.$domain /; /^sentinel monitor /s/[0-9]+$/$((SERVERS / 2 + 1))/"
+  fi | sed -E "s/\.[^ ]*\.svc /.$domain /; /^sentinel monitor /s/[0-9]+$/$((servers / 2 + 1))/"
 }
 discovery=$(printf '+sentinel|%s ' get-master-addr-by-name master masters replicas slaves sentinels)
 loaded=$(secrets_version)
@@ -28,7 +28,7 @@ ${PLAINTEXT:+sentinel sentinel-user $member}
 ${PLAINTEXT:+sentinel sentinel-pass $(quoted_password)}
 sentinel down-after-milliseconds $NAME ${DOWN_AFTER_SECONDS}000
 sentinel failover-timeout $NAME 5000
-sentinel parallel-syncs $NAME $SERVERS
+sentinel parallel-syncs $NAME 9
 END
 sync /data/sentinel.new
 mv /data/sentinel.new /data/sentinel.conf
@@ -50,12 +50,19 @@ pid=$!
 stop() { kill $pid; wait $pid; }
 trap 'while server ping > /dev/null 2>&1; do sleep 0.3; done; stop; exit' TERM  # handover.sh needs the Sentinel
 # Sentinel never forgets a voter, and can rediscover one that a scale-down is still stopping
-knows_removed_server() {
-  [[ ! -e /run/redis/stopping && $(< /data/sentinel.conf) =~ known-[a-z]+\ $NAME\ $NAME-([$SERVERS-9])\. ]] &&
-    [ "${BASH_REMATCH[1]}" -ge "$(< /scripts/replicas)" ] &&
-    ! limit=2 remote "$NAME-${BASH_REMATCH[1]}" -p 26379 ping > /dev/null
+knows_removed_servers() {
+  local pod
+  [[ ! -e /run/redis/stopping && $(< /data/sentinel.conf) =~ known-[a-z]+\ $NAME\ $NAME-[$servers-9]\. ]] || return
+  for pod in $(seq -f "$NAME-%g" "$servers" 8); do  # One of them may be handing over
+    if limit=2 remote "$pod" -p 26379 ping > /dev/null; then return 1; fi
+  done
 }
-while is_current "$loaded" && ! knows_removed_server; do
+follow_scaling() {
+  local wanted
+  read -r wanted < /scripts/replicas && [ "$wanted" != "$servers" ] || return 0
+  if sentinel sentinel set "$NAME" quorum $((wanted / 2 + 1)) &> /dev/null; then servers=$wanted; fi
+}
+while follow_scaling && is_current "$loaded" && ! knows_removed_servers; do
   [ -e /proc/$pid ] || exit 1
   sleep 2 & wait $!
 done

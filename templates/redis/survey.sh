@@ -35,7 +35,7 @@ wait_for_primary() {
     elif [ -n "$candidate" ]; then
       echo "waiting: $1, and $candidate has not taken over yet"
       # With most volumes empty, too few Sentinels run for an election
-      if [ $((2 * running)) -le "$SERVERS" ]; then remote "$candidate" -p 26379 sentinel failover "$NAME" || true; fi
+      [ $((2 * running)) -gt "${servers:?}" ] || remote "$candidate" -p 26379 sentinel failover "$NAME" || true
     elif [ ${#copies[@]} = 0 ]; then
       return 1
     else

@@ -11,5 +11,5 @@ while sleep 3; do
   [ $SECONDS -ge 30 ] || continue
   primary='' candidate='' copies=()
   survey "$HOSTNAME" "${pods[@]}"
-  if [ -z "$primary$candidate" ] && [ $((2 * ${#copies[@]})) -gt "$SERVERS" ]; then nominate; fi
+  if [ -z "$primary$candidate" ] && [ $((2 * ${#copies[@]})) -gt "${servers:?}" ]; then nominate; fi
 done

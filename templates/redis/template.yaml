@@ -46,3 +46,4 @@ fixes:
 - a server with a damaged append-only file copies the primary's data
 - probes, replicas and the administrator get in while the application holds all connections
 - the members report whether they accept writes, so an outage raises an alert
+- scaling restarts no server, and writes do not wait for the new replicas

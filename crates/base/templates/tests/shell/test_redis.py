@@ -44,7 +44,8 @@ def run(pod, script, servers, **options):
     for ordinal, replies in enumerate(servers):
         for command, reply in replies.items():
             pod.write(f"replies/db-{ordinal}/{command}", reply)
-    pod.run(script, SERVERS=str(len(servers)), REDISCLI_AUTH="password", **options)
+    pod.write("scripts/replicas", f"{len(servers)}\n")
+    pod.run(script, REDISCLI_AUTH="password", **options)
 
 
 def guard(pod, *others):
@@ -221,3 +222,19 @@ def test_only_a_replica_with_data_reports_the_absent_primary(pod, link, is_empty
         pod.write("data/empty")
     fields = f"master_host:db-1.db-pods master_link_status:{link} master_last_io_seconds_ago:1"
     assert probe(pod, f"{fields} master_sync_in_progress:0") == expected
+
+
+@pytest.mark.parametrize("ordinal, recorded, wanted, online, rule_of_primary, expected", [
+    (0, 1, 3, 0, 0, None), (0, 1, 3, 1, 0, None), (0, 1, 3, 2, 0, 1), (0, 3, 5, 2, 1, None), (0, 3, 5, 3, 1, 2),
+    (1, 3, 5, 2, 1, None), (1, 3, 5, 2, 2, 2),  # A replica adopts the rule of its primary
+    (0, 3, 3, 0, 1, None), (0, 5, 3, 0, 2, 1),
+])
+def test_rule_for_writes_rises_only_with_a_spare_replica(
+        pod, ordinal, recorded, wanted, online, rule_of_primary, expected):
+    pod.write("data/servers", f"{recorded}\n")
+    replies = {"sentinel get-master-addr-by-name db": "db-0.db-pods.shop.svc\n6379\n",
+               "config get min-replicas-to-write": f"min-replicas-to-write\n{rule_of_primary}\n",
+               "info replication": "slave:state=online,offset=7,lag=0\n" * online + "slave:state=online,offset=0\n"}
+    run(pod, "quorum.sh", [replies] * wanted, ordinal=ordinal, max_sleeps=2)
+    assert pod.effects == ([f"db-{ordinal} config set min-replicas-to-write {expected}"] if expected else [])
+    assert pod.read("data/servers") == str(wanted if expected else recorded)
