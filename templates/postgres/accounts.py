@@ -12,13 +12,14 @@ from psycopg2.extensions import encrypt_password
 import credentials
 import grants
 from cluster import column, log
-from grants import OTHERS, run
+from grants import OTHERS, WRITERS, run
 
 MARK = "login from stead new: "
 COMMENT = "coalesce(shobj_description(pg_roles.oid, 'pg_authid'), '')"
 IS_ACCOUNT = f"starts_with({COMMENT}, '{MARK}')"
 # In seconds. The grants are renewed because tables can get a new owner
 RETRY_DELAY, GRANT_INTERVAL = 5, 60
+REFUSAL = Path("/tmp/refused-user")  # The probe adds this text to its report on writes
 
 
 @dataclass(frozen=True)
@@ -84,14 +85,29 @@ def isolate(cursor: Any) -> None:
         run(cursor, "revoke connect on database {0} from public" + handover, database, OTHERS)
 
 
+def update_writers(cursor: Any) -> None:
+    """Keeps all roles in the group WRITERS, except for the read-only users and the roles that they are members of."""
+    if comment_of(cursor, WRITERS) is None:
+        run(cursor, "create role {}", WRITERS)
+    cursor.execute(f"""
+        with readers as (select oid from pg_roles where not rolsuper and starts_with({COMMENT}, '{MARK}read ')),
+        roles as (
+          select rolname, not exists (select from readers where pg_has_role(readers.oid, r.oid, 'member')) as belongs,
+            exists (select from pg_auth_members where member = r.oid and roleid = '{WRITERS}'::regrole) as is_member
+          from pg_roles r where not rolsuper and rolname !~ '^pg_' and rolname not in ('{WRITERS}', '{OTHERS}'))
+        select rolname, belongs from roles where belongs <> is_member""")
+    for role, belongs in list(cursor):
+        run(cursor, "grant {} to {} with inherit true, set false" if belongs else "revoke {} from {}", WRITERS, role)
+
+
 def can_act_as(cursor: Any, owner: str) -> bool:
     """Returns whether a role comes from the Secret, and has no power beyond one database."""
     return bool(column(
         cursor, f"select 1 from pg_roles where rolname = %s and ({IS_ACCOUNT} or {COMMENT} = %s) "
         "and not (rolsuper or rolcreaterole or rolreplication) "
         "and (select count(*) from pg_database where datdba = pg_roles.oid) = 1 "
-        "and not exists (select from pg_auth_members where member = pg_roles.oid and roleid::regrole::text <> %s)",
-        owner, credentials.MARK, OTHERS))
+        "and not exists (select from pg_auth_members where member = pg_roles.oid and roleid::regrole::text not in %s)",
+        owner, credentials.MARK, (OTHERS, WRITERS)))
 
 
 def add(cursor: Any, account: Account) -> None:
@@ -104,6 +120,8 @@ def add(cursor: Any, account: Account) -> None:
     if not (owner := owner_of(cursor, database)):
         run(cursor, "create database {} owner {}", database, owner := user)
     isolate(cursor)
+    if account.access == "read" or comment_of(cursor, WRITERS) is not None:
+        update_writers(cursor)
     run(cursor, "grant connect on database {} to {}", database, user)
     if account.access == "read":
         run(cursor, "alter role {} set default_transaction_read_only = on", user)
@@ -111,6 +129,9 @@ def add(cursor: Any, account: Account) -> None:
         # Its tables then belong to the owner. Inheriting would also let it connect to the owner's other databases
         run(cursor, "grant {0} to {1} with inherit false; alter role {1} in database {2} set role {0}",
             owner, user, database)
+    elif owner != user:
+        # No privilege covers later large objects, or permits deleting one
+        run(cursor, "alter role {} in database {} set lo_compat_privileges = on", user, database)
     renew_grants(cursor, account)
     password = encrypt_password(account.password, user, cursor, "scram-sha-256")
     run(cursor, "alter role {} login password {hash}", user, hash=password)
@@ -138,6 +159,10 @@ def end_sessions(cursor: Any) -> None:
                    f"where not rolcanlogin and {IS_ACCOUNT}")
 
 
+def refusal() -> str:
+    return REFUSAL.read_text() if REFUSAL.exists() else ""
+
+
 class Reconciler:
     """A user that cannot be applied is retried, and delays neither the other users nor the server."""
 
@@ -146,30 +171,46 @@ class Reconciler:
         self.accounts: list[Account] = []
         self.pending: list[Account] = []
         self.reported: dict[str, str] = {}
+        self.has_writers = False
         self.next_retry: float = 0
         self.next_grants: float = 0
 
-    def lead(self, cursor: Any, secret: Path) -> None:
+    def lead(self, cursor: Any, secret: Path) -> bool:
+        """Returns whether it has applied a user."""
         if secret != self.secret:
             accounts = read(secret)
             # An update of the volume deletes the directory, and its users would count as removed
             if (secret.parent / "..data").resolve() != secret:
-                return
+                return False
             lock_removed(cursor, accounts)
             self.secret, self.accounts, self.pending, self.next_retry = secret, accounts, accounts, 0
             self.reported = {}
+            # The group outlasts the last read-only user
+            self.has_writers = any(one.access == "read" for one in accounts) or comment_of(cursor, WRITERS) is not None
         if any(secret.glob("user.*")):
             end_sessions(cursor)
+        count = len(self.pending)
         if self.pending and time.monotonic() >= self.next_retry:
             self.pending = [one for one in self.pending if not self.attempt(one.user, partial(add, cursor, one))]
             self.next_retry = time.monotonic() + RETRY_DELAY
+        self.report_refusal()
         applied = [account for account in self.accounts if account not in self.pending]
         if applied:
             self.attempt("the isolation of the databases", partial(isolate, cursor))
+        if self.has_writers:
+            self.attempt(f"the group {WRITERS}", partial(update_writers, cursor))
         if time.monotonic() >= self.next_grants:
             self.next_grants = time.monotonic() + GRANT_INTERVAL
             for account in applied:
                 self.attempt(account.user, partial(renew_grants, cursor, account))
+        return len(self.pending) < count
+
+    def report_refusal(self) -> None:
+        user = self.pending[0].user if self.pending else None
+        text = f"cannot apply the user {user}: {self.reported[user]}" if user else ""
+        if text != refusal():
+            REFUSAL.with_suffix(".new").write_text(text)
+            REFUSAL.with_suffix(".new").rename(REFUSAL)
 
     def follow(self, cursor: Any, secret: Path) -> None:
         self.secret = None

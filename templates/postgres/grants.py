@@ -3,6 +3,7 @@
 Each owner's tables are granted once, so a privilege that the administrator revokes stays revoked. The role
 pg_read_all_data would be simpler, but it can also read the hashes of all passwords.
 """
+import time
 from contextlib import closing
 from typing import Any
 
@@ -13,6 +14,8 @@ from cluster import column
 
 # The group with the rights that PUBLIC had before there were further users
 OTHERS = "stead_public"
+# The group with the rights of PUBLIC that would let a read-only user write
+WRITERS = "stead_writers"
 PRIVILEGES = {
     "read": {"schema": "usage", "table": "select", "sequence": "select"},
     "write": {"schema": "usage, create", "table": "select, insert, update, delete, truncate, references",
@@ -35,9 +38,20 @@ OBJECTS = f"""
     from pg_class join schemas on schemas.oid = relnamespace
     where relkind in ('r', 'p', 'v', 'm', 'f', 'S') and not exists (
       select from pg_depend where classid = 'pg_class'::regclass and objid = pg_class.oid and deptype = 'e')"""
+WRITING_FUNCTIONS = """
+    select oid::regprocedure::text from pg_proc
+    where (prosecdef or pronamespace = 'pg_catalog'::regnamespace
+      and proname in ('lo_creat', 'lo_create', 'lo_from_bytea'))
+      and has_function_privilege('public', oid, 'execute')"""
+# Each grant holds a lock until its commit. The next renewal continues after this many seconds
+LARGE_OBJECT_BATCH, LARGE_OBJECT_TIMEOUT = 500, 5
+UNREADABLE_LARGE_OBJECTS = f"""
+    select oid from pg_largeobject_metadata
+    where oid > %s and not coalesce(lomacl @> makeaclitem(quote_ident(%s)::regrole, lomowner, 'select', false), false)
+    order by oid limit {LARGE_OBJECT_BATCH}"""
 
 
-def run(cursor: Any, statement: str, *names: str, **texts: str) -> None:
+def run(cursor: Any, statement: str, *names: str, **texts: str | None) -> None:
     """Quotes the names and texts into the statement. Several statements are one transaction."""
     literals = {key: Literal(text) for key, text in texts.items()}
     cursor.execute(SQL(statement).format(*map(Identifier, names), **literals))
@@ -58,6 +72,24 @@ def apply(database: str, user: str, access: str, writers: list[str]) -> None:
                                          "where has_schema_privilege('public', oid, 'create')"):
                 run(cursor, "revoke create on schema {0} from public; grant create on schema {0} to {1}",
                     schema, OTHERS)
+        if access == "read":
+            server.autocommit = True
+            withhold_functions(cursor)
+            grant_large_objects(cursor, user)
+
+
+def withhold_functions(cursor: Any) -> None:
+    """Moves the functions that write regardless of the caller's privileges from PUBLIC to WRITERS."""
+    for function in column(cursor, WRITING_FUNCTIONS):
+        cursor.execute(f"revoke execute on routine {function} from public; "
+                       f"grant execute on routine {function} to {WRITERS}")
+
+
+def grant_large_objects(cursor: Any, user: str) -> None:
+    """Default privileges do not cover these."""
+    deadline, found = time.monotonic() + LARGE_OBJECT_TIMEOUT, [0]
+    while time.monotonic() < deadline and (found := column(cursor, UNREADABLE_LARGE_OBJECTS, found[-1], user)):
+        run(cursor, f"grant select on large object {', '.join(map(str, found))} to {{}}", user)
 
 
 def grant_objects(cursor: Any, user: str, privileges: dict[str, str], writers: list[str]) -> None:

@@ -39,6 +39,7 @@ postgresql:
     ssl_key_file: /tls/tls.key
     ssl_ca_file: /tls/ca.crt
   pg_hba:
+  - include_if_exists /tmp/held-users.conf  # See held_users.py
   - local    all          all              trust
   - local    replication  all              trust
   - hostssl  replication  replicator  all  cert map=members

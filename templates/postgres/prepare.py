@@ -1,7 +1,9 @@
 """Prepares the volume and the configuration for Patroni."""
 import time
+from pathlib import Path
 
 import first_start
+import held_users
 import repair
 import settings
 import versions
@@ -9,6 +11,7 @@ from cluster import FAILURES, log
 
 
 def main() -> None:
+    held_users.hold(Path("/credentials"))
     versions.main()
     if settings.BOOTSTRAP.exists():
         first_start.main()

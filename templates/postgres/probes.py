@@ -8,6 +8,7 @@ from typing import Any
 
 import psycopg2
 
+from accounts import refusal
 from cluster import FAILURES, POD
 from versions import DATA
 
@@ -40,7 +41,9 @@ def writes(cursor: Any) -> str:
     if is_replica:
         return ("NoPrimary the election waits for the servers that may have newer commits; to give those commits up, "
                 f"run in this pod: patronictl failover --force --candidate {POD}")
-    return "MembersMissing commits wait for a replica" if needs_replica and not has_replica else "Accepted"
+    if needs_replica and not has_replica:
+        return "MembersMissing commits wait for a replica"
+    return f"Accepted {refusal()}".rstrip()
 
 
 def ready() -> str:

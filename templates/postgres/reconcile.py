@@ -11,12 +11,14 @@ from typing import Any
 
 import accounts
 import credentials
+import held_users
 import import_monitor
 import probes
 import readiness
 import slots
 from cluster import FAILURES, POD, Json, Record, api, column, log, members, replicas, session, voters
 from limits import Limits
+from owners import Owners
 from repair import Monitor
 from settings import parameters
 from versions import DATA
@@ -92,7 +94,7 @@ class Reconciler:
         self.secret: Path | None = None
         self.next_check: float = 0
         self.limits, self.replica = Limits(), readiness.Replica()
-        self.accounts = accounts.Reconciler()
+        self.accounts, self.owners = accounts.Reconciler(), Owners()
 
     def step(self, cursor: Any) -> None:
         if (certificate := mounted("/tls")) != self.certificate:
@@ -109,15 +111,24 @@ class Reconciler:
             return
         if lead(bool(column(cursor, slots.FAILOVER)), len(column(cursor, STREAMING))):
             self.limits.step(cursor, is_replica=False)
-            if secret != self.secret:
-                apply_secret(cursor, secret)
-                self.secret = secret
-            self.accounts.lead(cursor, secret)
+            self.apply_logins(cursor, secret)
             readiness.report(None)
             slots.renew_lost(cursor)
 
+    def apply_logins(self, cursor: Any, secret: Path) -> None:
+        self.owners.revert(cursor)
+        if has_changed := secret != self.secret:
+            self.owners = Owners()  # A failure from here on must not revert the Secret's new passwords
+            apply_secret(cursor, secret)
+        has_added = self.accounts.lead(cursor, secret)
+        if has_added or (has_changed and self.accounts.accounts):
+            self.owners.record(cursor)
+        self.secret = secret
+        if self.accounts.secret:
+            held_users.release(cursor, secret)
+
     def follow(self, cursor: Any, is_due: bool) -> None:
-        self.secret = None
+        self.secret, self.owners = None, Owners()
         # The status is `streaming` even while the receiver connects
         receiver = column(cursor, "select status from pg_stat_wal_receiver where sender_host is not null")
         if not (is_streaming := receiver == ["streaming"]):
@@ -126,6 +137,8 @@ class Reconciler:
             self.accounts.follow(cursor, mounted("/credentials"))
             self.limits.step(cursor, is_replica=True)
             self.replica.step(cursor, is_streaming)
+            if readiness.JOINED.exists():
+                held_users.release(cursor, mounted("/credentials"))
             if is_streaming:
                 slots.drop_leftovers(cursor)
 

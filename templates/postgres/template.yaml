@@ -24,6 +24,7 @@ fixes:
 - a clone never writes to the original's archive in S3, also after its manifest is applied again
 - the server can have further databases and users
 - commits do not wait for the new replicas of a growing database
+- a restore does not admit a removed user, and a read-only user cannot write through functions
 secret-keys:
   AWS_ACCESS_KEY_ID: &all-keys
     create a Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and password, and keep them outside the

@@ -14,8 +14,10 @@ os.environ.update(
 )
 # On import, these load the ServiceAccount's CA and install signal handlers.
 with mock.patch("ssl.create_default_context"), mock.patch("signal.signal"):
+    import accounts
     import archive  # noqa: F401
     import cluster
+    import held_users
     import readiness
 
 
@@ -32,6 +34,8 @@ def api(monkeypatch, tmp_path):
 @pytest.fixture(autouse=True)
 def status_files(monkeypatch, tmp_path):
     monkeypatch.setattr(cluster, "TERMINATION_LOG", tmp_path / "termination-log")
+    monkeypatch.setattr(accounts, "REFUSAL", tmp_path.with_name(f"{tmp_path.name}-refusal"))
+    monkeypatch.setattr(held_users, "RULES", tmp_path.with_name(f"{tmp_path.name}-rules"))
     for name in "JOINED", "REASON", "BEHIND":
         monkeypatch.setattr(readiness, name, tmp_path / name)
 

@@ -1,8 +1,10 @@
 import accounts
+import held_users
 import psycopg2
 import pytest
 from accounts import MARK, Account
 from fakes import write
+from owners import Owners
 
 
 @pytest.fixture
@@ -29,7 +31,7 @@ def added(monkeypatch):
 
     users = []
     monkeypatch.setattr(accounts, "add", add)
-    for name in "isolate", "renew_grants":
+    for name in "isolate", "renew_grants", "comment_of":
         monkeypatch.setattr(accounts, name, lambda *_: None)
     return users
 
@@ -80,6 +82,28 @@ def test_failed_user_is_retried_alone_and_reported_once(database, mount, added, 
         reconciler.lead(database, secret)
     assert added == ["bad", "good", "bad"]
     assert capsys.readouterr().err == "cannot apply bad: no way\n"
+    assert accounts.refusal() == "cannot apply the user bad: no way"
+    reconciler.lead(database, mount(good="b"))
+    assert not accounts.refusal()
+
+
+def test_users_are_held_until_the_removed_ones_are_locked(database, mount):
+    secret = mount(blog="a", removed="", postgres="")
+    held_users.hold(secret)
+    for logins, expected in ([1], ["blog", "blog", "removed", "removed"]), ([], []):
+        database.results = {"rolcanlogin": logins}
+        held_users.release(database, secret)
+        assert held_users.RULES.read_text().split('"')[1::2] == expected
+    assert "pg_reload_conf" in database.statements[-1]
+
+
+@pytest.mark.parametrize("found, is_reverted", [(["right"], False), ([], False), (["wrong"], True), ([None], True)])
+def test_changed_password_of_an_owner_is_reverted(database, found, is_reverted):
+    database.results = {"pg_auth_members": [("app", "right")], "select rolpassword": found}
+    owners = Owners()
+    owners.record(database)
+    owners.revert(database)
+    assert ('alter role "app" password \'right\'' in database.statements) == is_reverted
 
 
 def test_promoted_server_applies_the_secret_again(database, mount, added):
