@@ -31,4 +31,5 @@ if [[ $1 == ready && $status == *2 ]] &&
   echo 'this member lags by more than 5s: it is sending a copy, or a client holds a global lock or has set wsrep_desync'
   exit 1
 fi
-if [[ $status == read_only?OFF* ]]; then writes Accepted; else writes Refused 'read_only is set'; fi
+read -r refusal 2> /dev/null < /tmp/refused-user
+if [[ $status == read_only?OFF* ]]; then writes Accepted "${refusal-}"; else writes Refused 'read_only is set'; fi

@@ -51,7 +51,8 @@ elif [ "$is_minority" = 1 ]; then
 fi
 has_joined_group || primary=$name-0
 if [ "$primary" = "$HOSTNAME" ]; then
-  if [ "$read_only" = 0 ]; then writes Accepted; else writes Refused 'read_only is set on the primary'; fi
+  read -r refusal 2> /dev/null < /tmp/refused-user || refusal=''
+  if [ "$read_only" = 0 ]; then writes Accepted "$refusal"; else writes Refused 'read_only is set on the primary'; fi
   succeed
 elif [ "$primary" = NULL ]; then
   report_status

@@ -77,3 +77,4 @@ fixes:
 - snapshots are consistent on file systems such as ZFS
 - a restore does not bring back a replaced user
 - the server can have further databases and users
+- further users cannot use up the connections that replication needs

@@ -4,7 +4,7 @@
 declare -A secret
 declare -a users
 declare applied
-reconciled_users='' attempted_users='' next_users_attempt=0
+reconciled_users='' attempted_users='' next_users_attempt=0 counted_users=0 refusal=''
 
 # Usage: recorded COLUMNS CONDITION. The table is created with the first user.
 recorded() {
@@ -46,6 +46,7 @@ add_user() {
   obstacle=$(find_obstacle "$1" "$access" "$database") || return
   if [ "$obstacle" ]; then
     [ "$attempted_users" = "$applied" ] || echo "cannot apply $1: $obstacle"
+    refusal=${refusal:-"cannot apply the user $1: $obstacle"}
     return 1
   fi
   [ "$access" = read ] || privileges=ALL
@@ -83,13 +84,24 @@ end_removed_sessions() {
 
 apply_users() {
   local user access result=0
+  refusal=''
   lock_removed_users || result=1
   for access in write read; do  # A reader needs the database that a writer creates
     for user in "${users[@]}"; do
       [[ ${secret[user.$user.access]-} != "$access "* ]] || add_user "$user" || result=1
     done
   done
+  echo "$refusal" > /tmp/refused-user  # The readiness probe adds this to its report on writes
   return $result
+}
+
+# Each user can have max_user_connections, so the server needs that many more to keep its reserve for replication
+make_room() {
+  local added=$((${#users[@]} - counted_users))
+  [ $added != 0 ] || return 0
+  sql "SET GLOBAL max_connections = CAST(@@max_connections AS SIGNED)
+    + $added * CAST(@@GLOBAL.max_user_connections AS SIGNED)" || return
+  counted_users=${#users[@]}
 }
 
 # Always succeeds: a user that cannot be applied is retried, and does not keep the server from serving the others.
@@ -99,6 +111,7 @@ reconcile_users() {
   [ "$applied" = "$state" ] || state="following $state"
   [ "$reconciled_users" != "$state" ] || return 0
   [ "$attempted_users" != "$state" ] || ((SECONDS >= next_users_attempt)) || return 0
+  make_room || result=1
   [ "$applied" != "$state" ] || apply_users || result=1
   end_removed_sessions || result=1
   attempted_users=$state next_users_attempt=$((SECONDS + 5)) reconciled_users=''

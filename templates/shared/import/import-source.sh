@@ -123,6 +123,9 @@ close_source() {
     allow_changes
     source_sql "$(remember 'SET GLOBAL event_scheduler = ON') SET GLOBAL event_scheduler = OFF"
   fi
+  # A repeated switch must find the events that seal_source has disabled. Without the scheduler, they do not run.
+  source_sql "SELECT CONCAT(statement, ';') FROM stead_import.reopen WHERE statement LIKE 'UPDATE mysql.event %'" |
+    source_sql
   # Until its session ends, an administrator can create or unlock accounts
   while end_sessions; accounts=$(list_open_accounts); [ "$accounts" ]; do
     allow_changes
@@ -143,6 +146,21 @@ retire_source() {
   source_sql "$update; FLUSH LOCAL ENGINE LOGS"
   load_source_stage
   [ "$source_stage" = handed-over ] || refuse "another command has reopened $origin meanwhile: run this one again"
+}
+
+# Without SET PERSIST, a restart of the retired source would run its events, and root@localhost could always write.
+# ALTER EVENT would change their definer and their collation. A lock would fail the probes that log in as root.
+seal_source() {
+  local set_status='UPDATE mysql.event SET created = created, status ='
+  ! can_persist || return 0
+  source_sql "INSERT INTO stead_import.reopen (statement)
+      SELECT CONCAT('$set_status ''ENABLED'' WHERE db = ', QUOTE(db), ' AND name = ', QUOTE(name))
+      FROM mysql.event WHERE status = 'ENABLED';
+    $set_status 'DISABLED' WHERE status = 'ENABLED'" || return
+  source_sql "SELECT 'REVOKE ALL PRIVILEGES, GRANT OPTION FROM root@localhost;
+      GRANT SELECT, SHOW VIEW, SHOW DATABASES, LOCK TABLES, PROCESS, SHUTDOWN ON *.* TO root@localhost;'
+    FROM mysql.user WHERE user = 'root' AND host = 'localhost' AND insert_priv = 'Y'" | source_sql || return
+  end_sessions
 }
 
 reopen_source() {

@@ -127,6 +127,7 @@ hand_over() {
   record opening "$opening"
   retire_source
   must_reopen=false
+  seal_source || progress "$origin may still run its events and accept writes from root@localhost, so stop it"
   record stage opened
 }
 
