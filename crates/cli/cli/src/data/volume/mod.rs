@@ -1,7 +1,7 @@
 //! `stead volume`: snapshots, copies and moves of volumes.
 
 pub(super) mod copies;
-pub(super) mod group;
+pub(crate) mod group;
 mod moves;
 mod rollback;
 mod snapshots;
