@@ -12,6 +12,8 @@ pub const SOURCE: &str = "import.stead.dev/source";
 pub const STATE: &str = "import.stead.dev/state";
 /// On a StatefulSet: why the last command of its import has failed. On its pod: why the import has stopped since.
 pub const ERROR: &str = "import.stead.dev/error";
+/// On the StatefulSet of a source: the database that has taken over from it.
+pub const REPLACED_BY: &str = "import.stead.dev/replaced-by";
 /// On a pod: its data is closed by an import that its StatefulSet does not record, as after a restore.
 const UNRECORDED: &str = "import.stead.dev/unrecorded";
 
