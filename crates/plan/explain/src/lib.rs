@@ -48,6 +48,7 @@ mod pod;
 mod pod_index;
 mod probe;
 mod references;
+mod refused_user;
 pub mod rehearsal;
 mod remedy;
 mod restore;
@@ -139,6 +140,7 @@ pub fn explain(
                 WorkloadRef::new(kind, name).and_then(|one| Workload::find(world, namespace, one))
             {
                 chain.causes.extend(stock::Unreplicated::find(world, workload).map(|found| found.cause()));
+                chain.causes.extend(refused_user::refused_user(world, workload));
                 chain.causes.extend(changed_config::changed_config(world, workload));
                 chain.causes.extend(explainer.backups_of(workload));
             }

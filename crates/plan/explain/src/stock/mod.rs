@@ -20,14 +20,15 @@ use password::InitialPasswords;
 pub use replication::Unreplicated;
 
 use crate::changed_config::changed_config;
+use crate::refused_user::refused_user;
 use crate::{Chain, Fix, Remedy, namespace_flag};
 
 const ENTRYPOINT: &str = "docker-entrypoint.sh";
 /// The longest name that `stead new` accepts.
 const MAX_DATABASE_NAME: usize = 40;
 
-/// Explains the stock servers that look healthy, but do not replicate or ignore a changed password. `kind` selects one
-/// kind of workload.
+/// Explains the servers that look healthy, but do not replicate, ignore a changed password, or refuse a user. `kind`
+/// selects one kind of workload.
 pub fn problems(world: &World, kind: Option<&str>) -> Chain {
     let mut causes = Vec::new();
     for workload in Workload::all(world) {
@@ -35,6 +36,7 @@ pub fn problems(world: &World, kind: Option<&str>) -> Chain {
             continue;
         }
         causes.extend(Unreplicated::find(world, workload).map(|found| found.cause()));
+        causes.extend(refused_user(world, workload));
         causes
             .extend(InitialPasswords::changed(world, workload).and_then(|_| changed_config(world, workload)));
     }

@@ -1,10 +1,13 @@
 use apimachinery::patch::merge;
+use node_plan::write_report;
 use plan_core::World;
 use plan_core::pods::CONFIG_CHANGED;
+use plan_core::workload::Workload;
 use serde_json::{Value, json};
 
 use super::{StockImage, problems};
-use crate::status::stock_servers;
+use crate::import::REPLACED_BY;
+use crate::status::{applications, stock_servers};
 
 /// Returns a world with the StatefulSet `db`, whose container can mount the Secret `login` and the ConfigMap `conf`.
 fn world_with(replicas: u32, container: &Value, patch: &Value) -> World {
@@ -146,4 +149,53 @@ fn other_changes_get_no_statement() {
     let other = [from_secret("POSTGRES_PASSWORD", "other"), from_secret("TZ", "login")];
     assert_eq!(after_change(&json!({"image": "postgres", "env": other})), "");
     assert_eq!(after_change(&json!({"image": "redis", "env": [from_secret("REDIS_PASSWORD", "login")]})), "");
+}
+
+#[test]
+fn a_refused_user_is_explained_unless_its_name_is_unsafe_in_a_command() {
+    let explain_report = |message: &str| {
+        let labels = json!({"metadata": {"labels": {"app.kubernetes.io/name": "mysql"}}});
+        let mut world = world_with(1, &json!({"image": "other"}), &labels);
+        let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "db", "controller": true});
+        let report = json!({"type": write_report::CONDITION, "status": "True", "reason": "Accepted", "message": message});
+        let pod = json!({"metadata": {"namespace": "shop", "name": "db-0", "uid": "db-0", "ownerReferences": [owner]},
+            "status": {"conditions": [report]}});
+        world.apply(("v1", "Pod"), pod).unwrap();
+        explain(&world)
+    };
+    let text = explain_report("cannot apply the user blog: it exists: rename it");
+    assert!(text.contains("it exists: rename it"), "{text}");
+    assert!(text.contains("stead new mysql db -n shop --remove-user blog --apply"), "{text}");
+    assert_eq!(explain_report("cannot apply the user $(id): no"), "");
+    assert_eq!(explain_report(""), "");
+}
+
+#[test]
+fn a_replaced_source_needs_no_consistency_group() {
+    let advice = |annotations: Value| {
+        let patch = json!({"metadata": {"annotations": annotations},
+            "spec": {"template": {"metadata": {"labels": {"app": "db"}}}}});
+        let mut world = world_with(1, &json!({"image": "postgres:14"}), &patch);
+        let client =
+            json!({"name": "web", "image": "web:1.2.3", "env": [{"name": "DB_HOST", "value": "db"}]});
+        for (kind, name, mut object) in [
+            (("v1", "Service"), "db", json!({"spec": {"selector": {"app": "db"}}})),
+            (
+                ("v1", "PersistentVolumeClaim"),
+                "data-db-0",
+                json!({"spec": {"volumeName": "pv"}, "status": {"phase": "Bound"}}),
+            ),
+            (
+                ("apps/v1", "Deployment"),
+                "web",
+                json!({"spec": {"selector": {}, "template": {"spec": {"containers": [client]}}}}),
+            ),
+        ] {
+            object["metadata"] = json!({"namespace": "shop", "name": name, "uid": name});
+            world.apply(kind, object).unwrap();
+        }
+        let findings = applications::findings(&world, &Vec::from_iter(Workload::all(&world)));
+        findings.iter().filter(|finding| finding.command.contains("consistency-group")).count()
+    };
+    assert_eq!((advice(json!({})), advice(json!({REPLACED_BY: "shop"}))), (1, 0));
 }
