@@ -5,6 +5,7 @@
 //!
 //! Each further user has such a Secret. **Another namespace gets it only if both sides agree**: the credentials name
 //! the namespace, and a Secret there names the database. The controller fills that Secret, and never creates it.
+//! The agreement is with the namespace's uid, so it does not pass to a later namespace of the same name.
 //!
 //! A copy of the credentials belongs to the PVCs, so that deleting the manifest does not lock the data. Once a
 //! password has changed, another copy outlives the namespace, so that a restore does not bring back the former one.
@@ -34,6 +35,9 @@ use serde_json::{Value, json};
 pub const DATABASE_LABEL: &str = "stead.dev/database";
 /// The annotation of a Secret in another namespace, with the StatefulSet as `NAMESPACE/NAME`.
 const SOURCE_ANNOTATION: &str = "stead.dev/database";
+/// The annotation of the credentials with the [`Recipients`], as JSON. Manifests lack it, because uids differ between
+/// clusters.
+pub const RECIPIENTS_ANNOTATION: &str = "stead.dev/recipients";
 /// All characters except RFC 3986's unreserved ones.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -59,6 +63,9 @@ struct Login {
     /// The other namespaces that may have the Secret, separated by spaces.
     namespaces: String,
 }
+
+/// The uid of each namespace that gets a login, by the name of its Secret as `NAMESPACE/NAME`.
+pub type Recipients = BTreeMap<String, String>;
 
 /// Returns the value of a key, unless it is empty.
 fn value(secret: &Secret, key: &str) -> Option<Vec<u8>> {
@@ -171,6 +178,10 @@ impl Planner for ApplicationSecrets {
             Object::PersistentVolumeClaim(_) => {
                 plan_core::workload::stateful_sets_for_claim(world, namespace(meta), name(meta))
             }
+            Object::Namespace(_) => {
+                let sets = world.stateful_sets.iter().filter(|set| names_namespace(world, set, name(meta)));
+                sets.map(|set| Key::from_meta(&set.metadata)).collect()
+            }
             _ => Vec::new(),
         }
     }
@@ -184,16 +195,13 @@ impl Planner for ApplicationSecrets {
         };
         let Some(request) = Request::of(set) else { return plan };
         let Some(secret) = world.secrets.get(ns, &request.secret) else { return plan };
-        for login in request.logins(&key.name, secret) {
+        let logins = request.logins(&key.name, secret);
+        let recipients = do_plan_recipients(world, secret, &logins, &mut plan);
+        for login in logins {
             let Some(data) = request.data(world, ns, &login) else { continue };
             let metadata = json!({"name": login.secret, "ownerReferences": [controller_ref(&**set)]});
             do_plan_secret(world, set, ns, metadata, &data, &mut plan);
-            let others = login.namespaces.split_whitespace().filter(|other| *other != ns);
-            for recipient in others.filter_map(|other| world.secrets.get(other, &login.secret)) {
-                if source(&recipient.metadata).as_ref() == Some(key) {
-                    plan.actions.extend(update(recipient, json!({"data": data}), &data));
-                }
-            }
+            do_plan_secrets_elsewhere(world, set, &login, &recipients, &data, &mut plan);
         }
         let claims = Workload::StatefulSet(set).claims(world).map(|claim| &claim.metadata);
         let owners = Vec::from_iter(claims.map(|meta| {
@@ -212,6 +220,77 @@ impl Planner for ApplicationSecrets {
             do_plan_secret(world, set, SYSTEM_NAMESPACE, metadata, data, &mut plan);
         }
         plan
+    }
+}
+
+/// Returns whether a database gives a login to this namespace.
+fn names_namespace(world: &World, set: &StatefulSet, other: &str) -> bool {
+    let Some(request) = Request::of(set) else { return false };
+    let credentials = world.secrets.get(namespace(&set.metadata), &request.secret);
+    let logins = credentials.map(|secret| request.logins(name(&set.metadata), secret)).unwrap_or_default();
+    logins.iter().any(|login| login.namespaces.split_whitespace().any(|named| named == other))
+}
+
+fn namespace_uid<'w>(world: &'w World, ns: &str) -> Option<&'w String> {
+    world.namespaces.get("", ns)?.metadata.uid.as_ref()
+}
+
+/// Records the uids of newly named namespaces, and forgets the others. Returns the record before that change.
+///
+/// A restore gives a namespace a new uid. Its Secret then has the password already, which proves that it is the same.
+fn do_plan_recipients(world: &World, credentials: &Secret, logins: &[Login], plan: &mut Plan) -> Recipients {
+    let text = annotation(&credentials.metadata, RECIPIENTS_ANNOTATION);
+    let recorded: Recipients = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let mut wanted = Recipients::new();
+    for login in logins {
+        for other in login.namespaces.split_whitespace() {
+            let entry = format!("{other}/{}", login.secret);
+            let password = world.secrets.get(other, &login.secret).and_then(|one| value(one, "password"));
+            let known = recorded.get(&entry);
+            let current = namespace_uid(world, other);
+            let uid = if password.as_ref() == Some(&login.password) {
+                current.or(known)
+            } else {
+                known.or(current)
+            };
+            wanted.extend(uid.map(|uid| (entry, uid.clone())));
+        }
+    }
+    if wanted != recorded {
+        let text = (!wanted.is_empty()).then(|| json!(wanted).to_string());
+        let patch = json!({"metadata": {"annotations": {RECIPIENTS_ANNOTATION: text}}});
+        plan.actions.push(guarded_patch(credentials, patch));
+    }
+    recorded
+}
+
+/// Fills the Secrets that request a login from the recorded namespaces.
+fn do_plan_secrets_elsewhere(
+    world: &World,
+    set: &StatefulSet,
+    login: &Login,
+    recipients: &Recipients,
+    data: &BTreeMap<String, ByteString>,
+    plan: &mut Plan,
+) {
+    let key = Key::from_meta(&set.metadata);
+    for other in login.namespaces.split_whitespace().filter(|other| *other != key.namespace) {
+        let recipient = world.secrets.get(other, &login.secret);
+        let Some(recipient) = recipient.filter(|one| source(&one.metadata).as_ref() == Some(&key)) else {
+            continue;
+        };
+        let recorded = recipients.get(&format!("{other}/{}", login.secret));
+        let Some((recorded, current)) = recorded.zip(namespace_uid(world, other)) else { continue };
+        if recorded == current {
+            plan.actions.extend(update(recipient, json!({"data": data}), data));
+        } else if value(recipient, "password").as_ref() != Some(&login.password) {
+            let user = String::from_utf8_lossy(&login.user);
+            let message = format!(
+                "the namespace {other} was recreated, so it does not get the login of {user}: if you trust its owner, \
+                 run stead new again with --user {user} --for-namespace {other} --apply"
+            );
+            plan.record(&object_ref(set), EventType::Warning, "NamespaceRecreated", message);
+        }
     }
 }
 
@@ -342,7 +421,48 @@ mod tests {
         assert_eq!(created["metadata"]["namespace"], "shop");
         assert_eq!(created["data"]["url"], json!(ByteString("x://my_blog:p@db.shop.svc:5432/blog".into())));
         put(&mut world, "Secret", created["metadata"]["name"].as_str().unwrap(), created.clone());
+        put_namespace(&mut world, "unlisted", 1);
+        put_namespace(&mut world, "web", 2);
+        let keys = ApplicationSecrets.keys(&world, &world.find("Namespace", "", "web").unwrap());
+        assert_eq!(keys, [Key::new("shop", "db")]);
+        assert_eq!(record_recipients(&mut world), r#"{"web/db-my-blog":"2"}"#);
         world
+    }
+
+    fn put_namespace(world: &mut World, name: &str, uid: u32) {
+        let metadata = json!({"name": name, "uid": uid.to_string(), "resourceVersion": uid.to_string()});
+        world.apply(("v1", "Namespace"), json!({"metadata": metadata})).unwrap();
+    }
+
+    /// Applies the only action, which must be the change of the record, and returns that.
+    fn record_recipients(world: &mut World) -> Value {
+        let [Action::Patch { patch, .. }] = &plan(world)[..] else { panic!("not one patch") };
+        let mut login = plan_core::world::to_value(&**world.secrets.get("shop", "login").unwrap());
+        apimachinery::patch::merge::apply(&mut login, patch);
+        let revision: u32 = patch["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
+        login["metadata"]["resourceVersion"] = (revision + 1).to_string().into();
+        world.apply(("v1", "Secret"), login).unwrap();
+        patch["metadata"]["annotations"][RECIPIENTS_ANNOTATION].clone()
+    }
+
+    #[test]
+    fn a_recreated_namespace_gets_a_login_only_if_it_has_the_password() {
+        let mut world = database_with_user();
+        put_namespace(&mut world, "web", 3);
+        assert!(plan(&world).is_empty(), "the record keeps the earlier uid");
+        let request = |world: &mut World, password: &str, revision: &str| {
+            let mut recipient = secret(&[("password", password)]);
+            recipient["metadata"] = json!({"namespace": "web", "name": "db-my-blog", "uid": "u",
+                "resourceVersion": revision, "annotations": {SOURCE_ANNOTATION: "shop/db"}});
+            world.apply(("v1", "Secret"), recipient).unwrap();
+        };
+        request(&mut world, "a guess", "98");
+        assert!(matches!(plan(&world)[..], [Action::RecordEvent { .. }]));
+
+        request(&mut world, "p", "99");
+        assert_eq!(record_recipients(&mut world), r#"{"web/db-my-blog":"3"}"#);
+        let [Action::Patch { patch, .. }] = &plan(&world)[..] else { panic!("no patch") };
+        assert_eq!(patch["data"]["username"], json!(ByteString("my_blog".into())));
     }
 
     #[test]

@@ -7,16 +7,17 @@
 
 use apimachinery::meta::ObjectExt;
 use jiff::SignedDuration;
+use plan_core::workload::WorkloadRef;
 use stead_api::change::ChangePlan;
 use templates::{Account, AccountChange, CONNECT_ANNOTATION, ConnectInfo, Manifest, NewAccount, Request};
 
-use super::steps::{STEP_DELAY, Steps, is_transient};
+use super::steps::{self, UNFINISHED, is_transient};
 use super::user_secrets;
 use crate::error::Error;
 use crate::remote::{self, Finished};
 use crate::session::Session;
 use crate::verbs::connect::running_pod;
-use crate::{duration, pods};
+use crate::{data, pods};
 
 /// The exit code with which the program refuses a change (`EX_CONFIG`).
 const REFUSED: u8 = 78;
@@ -44,9 +45,12 @@ pub(super) struct AccountFlags {
     /// Remove the users of a database, but keep its data
     #[arg(long, value_name = "NAME", group = "removal", requires = "app")]
     remove_database: Option<String>,
-    /// With --apply, remove the users of a database and delete its data
+    /// With --apply, remove the users of a database, take a snapshot of the server, and delete the database's data
     #[arg(long, value_name = "NAME", group = "removal", requires = "app")]
     drop_database: Option<String>,
+    /// With --drop-database, take no snapshot first
+    #[arg(long)]
+    no_snapshot: bool,
 }
 
 impl AccountFlags {
@@ -85,6 +89,9 @@ impl AccountFlags {
                 "--for-namespace needs a user for that namespace: add --user NAME or --database NAME"
                     .to_owned()
             }
+            _ if self.no_snapshot && self.drop_database.is_none() => {
+                "--no-snapshot applies only to --drop-database: omit it".to_owned()
+            }
             Some(AccountChange::DropDatabase(_)) if !(new.apply && new.wait) => {
                 "--drop-database needs the running server: add --apply, and omit --wait=false".to_owned()
             }
@@ -107,8 +114,10 @@ pub(super) async fn prepare(
         return Err(Error::plain(format!("{} needs an open database: first run {finish}", change.flag())));
     }
     let check = async |arguments: &[&str]| match step(session, request, arguments).await? {
-        Step::Refused(reason) => Err(Error::plain(format!("nothing was changed: {reason}"))),
-        Step::Done | Step::Pending(_) => Ok(()),
+        Finished { exit_code: REFUSED, stdout } => {
+            Err(Error::plain(format!("nothing was changed: {}", stdout.trim())))
+        }
+        _ => Ok(()),
     };
     let mut plan = ChangePlan::default();
     for account in manifest.accounts.iter().filter(|account| change.affects(account)) {
@@ -134,10 +143,11 @@ pub(super) async fn finish(
     session: &Session,
     request: &Request<'_>,
     manifest: &Manifest,
+    flags: &AccountFlags,
     timeout: SignedDuration,
 ) -> Result<(), Error> {
     let Some(change) = &request.options.account_change else { return Ok(()) };
-    let steps = async {
+    let changes = async {
         for account in manifest.accounts.iter().filter(|account| change.affects(account)) {
             until_applied(session, request, account).await?;
         }
@@ -149,22 +159,33 @@ pub(super) async fn finish(
                 ))
             }
             AccountChange::DropDatabase(database) => {
+                if !flags.no_snapshot {
+                    take_snapshot(session, request, database).await?;
+                }
                 repeat(session, request, &["drop", database]).await?.map_err(Error::plain)?;
                 session.println(format!("database {database} deleted"))
             }
             AccountChange::Add(_) | AccountChange::RemoveUser(_) => Ok(()),
         }
     };
-    if timeout.is_zero() {
-        return steps.await;
-    }
-    tokio::time::timeout(duration::effective_timeout(timeout), steps).await.map_err(|_| {
+    steps::within(timeout, (&format!("change of {}", change.flag()), "the same command"), changes).await
+}
+
+/// Saves the server after the database's users are locked out, so that the snapshot has their last write.
+async fn take_snapshot(session: &Session, request: &Request<'_>, database: &str) -> Result<(), Error> {
+    let set = WorkloadRef::StatefulSet(request.name);
+    let snapshot = data::volume::group::snapshot(session, set, None, false).await.map_err(|error| {
         Error::plain(format!(
-            "the manifest is applied, but {} is not complete: see {}, and run this command again",
-            change.flag(),
-            session.suggest(&format!("logs sts/{} --all-pods", request.name))
+            "the users of {database} are removed, but its data is kept, because the snapshot failed: {error:#}\n\
+             Run this command again, or add --no-snapshot to delete the data anyway"
         ))
-    })?
+    })?;
+    let restore = session.suggest(&format!("restore {} --from {}", request.name, snapshot.name()));
+    let delete = session.suggest(&format!("delete groupsnapshot {}", snapshot.name()));
+    session.println(format!(
+        "To return all databases of {} to this time: {restore}\nTo free the snapshot's space: {delete}",
+        request.name
+    ))
 }
 
 async fn until_applied(session: &Session, request: &Request<'_>, account: &Account) -> Result<(), Error> {
@@ -182,31 +203,17 @@ async fn until_applied(session: &Session, request: &Request<'_>, account: &Accou
     session.println(format!("user {user} has {access} access to {database}, with secret/{secret}: {connect}"))
 }
 
-/// The result of one run of the template's program.
-enum Step {
-    Done,
-    Pending(String),
-    Refused(String),
-}
-
 /// Runs the program until it is done. The inner error is the reason for a refusal.
 async fn repeat(
     session: &Session,
     request: &Request<'_>,
     arguments: &[&str],
 ) -> Result<Result<(), String>, Error> {
-    let mut steps = Steps::new(session);
-    loop {
-        match step(session, request, arguments).await? {
-            Step::Done => return Ok(Ok(())),
-            Step::Refused(reason) => return Ok(Err(reason)),
-            Step::Pending(progress) => steps.report(&progress)?,
-        }
-        tokio::time::sleep(STEP_DELAY).await;
-    }
+    steps::repeat(session, || step(session, request, arguments)).await
 }
 
-async fn step(session: &Session, request: &Request<'_>, arguments: &[&str]) -> Result<Step, Error> {
+/// Runs the program once. Only its own refusal is final, because a server that starts fails in many ways.
+async fn step(session: &Session, request: &Request<'_>, arguments: &[&str]) -> Result<Finished, Error> {
     let run = async {
         let set = session.api.get(&session.url("statefulsets", request.name).await?).await?;
         let info = ConnectInfo::parse(set.annotation(CONNECT_ANNOTATION).unwrap_or_default())?;
@@ -218,11 +225,10 @@ async fn step(session: &Session, request: &Request<'_>, arguments: &[&str]) -> R
         remote::capture(session, &pod, &container, &command).await
     };
     match run.await {
-        Ok(Finished { exit_code: 0, .. }) => Ok(Step::Done),
-        Ok(Finished { exit_code: REFUSED, stdout }) => Ok(Step::Refused(stdout.trim().to_owned())),
-        Ok(Finished { stdout, .. }) => Ok(Step::Pending(stdout.trim().to_owned())),
+        Ok(finished) if matches!(finished.exit_code, 0 | REFUSED) => Ok(finished),
+        Ok(finished) => Ok(Finished { exit_code: UNFINISHED, ..finished }),
         Err(error) if is_transient(&error) || matches!(error, Error::Plain(_)) => {
-            Ok(Step::Pending(format!("retrying: {error}")))
+            Ok(Finished { exit_code: UNFINISHED, stdout: format!("retrying: {error}") })
         }
         Err(error) => Err(error),
     }

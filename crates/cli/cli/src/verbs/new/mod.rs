@@ -311,7 +311,7 @@ impl New {
             return session.println(format!("{} is ready", request.name));
         }
         cluster::settle_services(session, catalog, request, manifest).await?;
-        accounts::finish(session, request, manifest, self.timeout).await?;
+        accounts::finish(session, request, manifest, &self.accounts, self.timeout).await?;
         wait::print_results(session, request).await?;
         let connect = session.suggest(&format!("connect {}", request.name));
         session.println(format!("{} is ready: {connect}", request.name))

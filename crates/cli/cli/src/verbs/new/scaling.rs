@@ -12,7 +12,7 @@ use jiff::SignedDuration;
 use serde_json::{Value, json};
 use templates::{CONNECT_ANNOTATION, ConnectInfo, Existing, Manifest, Request};
 
-use super::steps::{self, Steps};
+use super::steps;
 use crate::api::{PatchType, Url};
 use crate::error::Error;
 use crate::manifests::ResolvedObject;
@@ -140,30 +140,13 @@ impl<'a> Scaler<'a> {
 
     async fn run(&self, session: &Session, phase: Phase) -> Result<(), Error> {
         let resume = session.suggest(&self.arguments());
-        steps::within(self.timeout, ("scaling", &resume), self.repeat_steps(session, phase)).await
-    }
-
-    async fn repeat_steps(&self, session: &Session, phase: Phase) -> Result<(), Error> {
-        let mut steps = Steps::new(session);
-        loop {
-            let run = self.step(session, phase).await;
-            if let Ok(Finished { exit_code, stdout }) = &run {
-                let progress = stdout.trim();
-                if steps::is_refusal(*exit_code) {
-                    let reason =
-                        if progress.is_empty() { &format!("exit code {exit_code}") } else { progress };
-                    let name = self.request.name;
-                    return Err(Error::plain(format!(
-                        "cannot scale {name} to --replicas {}: {reason}",
-                        self.wanted
-                    )));
-                }
-                steps.report(progress)?;
-            }
-            if steps.settle(run.map(|finished| finished.exit_code)).await?.is_some() {
-                return Ok(());
-            }
-        }
+        let runs = steps::repeat(session, || self.step(session, phase));
+        steps::within(self.timeout, ("scaling", &resume), runs).await?.map_err(|reason| {
+            Error::plain(format!(
+                "cannot scale {} to --replicas {}: {reason}",
+                self.request.name, self.wanted
+            ))
+        })
     }
 
     /// Runs the program once, in the first pod, which no scale-down removes.

@@ -7,6 +7,7 @@ use jiff::SignedDuration;
 
 use crate::duration;
 use crate::error::Error;
+use crate::remote::Finished;
 use crate::session::Session;
 
 /// The exit code with which the program requests another run (`EX_TEMPFAIL`).
@@ -14,7 +15,7 @@ pub(super) const UNFINISHED: u8 = 75;
 /// Higher exit codes report a signal, as when the container restarts.
 const LAST_OWN_EXIT_CODE: u8 = 127;
 /// The delay between two runs.
-pub(super) const STEP_DELAY: Duration = Duration::from_secs(1);
+const STEP_DELAY: Duration = Duration::from_secs(1);
 
 /// The runs of one phase.
 pub(super) struct Steps<'a> {
@@ -48,8 +49,29 @@ impl<'a> Steps<'a> {
     }
 }
 
+/// Repeats `step`, whose output is its progress, until the phase ends. The inner error is the reason for a refusal.
+pub(super) async fn repeat<F: Future<Output = Result<Finished, Error>>>(
+    session: &Session,
+    step: impl Fn() -> F,
+) -> Result<Result<(), String>, Error> {
+    let mut steps = Steps::new(session);
+    loop {
+        let run = step().await;
+        if let Ok(Finished { exit_code, stdout }) = &run {
+            match stdout.trim() {
+                "" if is_refusal(*exit_code) => return Ok(Err(format!("exit code {exit_code}"))),
+                reason if is_refusal(*exit_code) => return Ok(Err(reason.to_owned())),
+                progress => steps.report(progress)?,
+            }
+        }
+        if steps.settle(run.map(|finished| finished.exit_code)).await?.is_some() {
+            return Ok(Ok(()));
+        }
+    }
+}
+
 /// Returns whether an exit code reports a failure that another run would not fix.
-pub(super) fn is_refusal(exit_code: u8) -> bool {
+fn is_refusal(exit_code: u8) -> bool {
     !matches!(exit_code, 0 | UNFINISHED) && exit_code <= LAST_OWN_EXIT_CODE
 }
 

@@ -4,10 +4,11 @@
 //! only where it can create a Secret itself.
 
 use apimachinery::meta::ObjectExt;
+use planner::application_secret::{RECIPIENTS_ANNOTATION, Recipients};
 use serde_json::{Value, json};
 use templates::{Account, Manifest, Request, SOURCE_ANNOTATION};
 
-use crate::api::Url;
+use crate::api::{PatchType, Url};
 use crate::apply::with_last_applied;
 use crate::error::Error;
 use crate::session::Session;
@@ -93,6 +94,9 @@ pub(super) async fn update(
         }
     }
     let Some(change) = &request.options.account_change else { return Ok(()) };
+    for account in manifest.accounts.iter().filter(|one| change.affects(one)) {
+        trust_current_namespaces(session, request, account).await?;
+    }
     // Names that differ in a dash or an underscore have one Secret, which another user may have taken over.
     let is_unused = |name: &str| manifest.accounts.iter().all(|one| one.is_removed || one.secret != name);
     for account in manifest.accounts.iter().filter(|one| change.affects(one) && is_unused(&one.secret)) {
@@ -101,6 +105,33 @@ pub(super) async fn update(
         }
     }
     Ok(())
+}
+
+/// Has the controller record the uids of the namespaces that the command names, which may have been recreated.
+async fn trust_current_namespaces(
+    session: &Session,
+    request: &Request<'_>,
+    account: &Account,
+) -> Result<(), Error> {
+    let named = account.namespaces.iter().filter(|namespace| is_requested(request, namespace));
+    let entries = Vec::from_iter(named.map(|namespace| format!("{namespace}/{}", account.secret)));
+    let url = session.url("secrets", &templates::secret_name(request.name)).await?;
+    loop {
+        let credentials = session.api.get(&url).await?;
+        let text = credentials.annotation(RECIPIENTS_ANNOTATION).unwrap_or_default();
+        let mut recipients: Recipients = serde_json::from_str(text).unwrap_or_default();
+        if recipients.extract_if(.., |entry, _| entries.contains(entry)).count() == 0 {
+            return Ok(());
+        }
+        let patch = json!({"metadata": {
+            "resourceVersion": credentials["metadata"]["resourceVersion"],
+            "annotations": {RECIPIENTS_ANNOTATION: json!(recipients).to_string()},
+        }});
+        match session.api.patch(&url, PatchType::Merge, &patch).await {
+            Err(Error::Server(status)) if status.code == 409 => {}
+            result => return result.map(drop),
+        }
+    }
 }
 
 /// Deletes a user's Secret. One that the caller cannot reach stays, with a password that no longer works.

@@ -12,12 +12,13 @@ mod source;
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
-use explain::import::State;
+use explain::import::{REPLACED_BY, State};
 use jiff::SignedDuration;
-use serde_json::Value;
+use serde_json::{Value, json};
 use templates::{Catalog, Existing, Request};
 
 use super::scaling::is_database;
+use crate::api::PatchType;
 use crate::error::Error;
 use crate::manifests::ResolvedObject;
 use crate::session::Session;
@@ -194,7 +195,8 @@ impl Importer<'_> {
             return Err(Error::plain(format!("{name} has no unfinished import: start one with {start}")));
         };
         let (phase, state, [on_source, on_target]) = if self.flags.finish_import {
-            (Phase::Finish, State::Finishing, ["its logins are blocked for good", "it opens to clients"])
+            let on_source = "its logins are blocked, and stay so if the switch succeeds";
+            (Phase::Finish, State::Finishing, [on_source, "it opens to clients"])
         } else {
             let on_source = "it returns to its earlier state, unless the copy has opened";
             (Phase::Cancel, State::Cancelling, [on_source, "the unfinished copy is deleted"])
@@ -208,9 +210,18 @@ impl Importer<'_> {
         match record.input.get(source::SET_KEY) {
             set if set.is_empty() || !self.flags.finish_import => Ok(()),
             set => {
+                self.mark_as_replaced(set).await;
                 let stop = self.session.suggest(&format!("scale sts/{set} --replicas=0"));
                 self.session.println(format!("To stop the old servers and keep their volumes: {stop}"))
             }
+        }
+    }
+
+    /// Marks the source's StatefulSet. Only advice depends on that, so a failure does not fail the import.
+    async fn mark_as_replaced(&self, set: &str) {
+        let patch = json!({"metadata": {"annotations": {REPLACED_BY: self.request.name}}});
+        if let Ok(url) = self.session.url("statefulsets", set).await {
+            self.session.api.patch(&url, PatchType::Merge, &patch).await.ok();
         }
     }
 
