@@ -20,6 +20,7 @@ mod postgres_recovery;
 mod postgres_replicas;
 mod postgres_s3;
 mod postgres_upgrade;
+mod scaling;
 mod users;
 
 use std::fs;
@@ -27,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use crate::harness::{Stead, command, example, output_matches, stead_binary};
+use crate::harness::{Hosts, Stead, command, example, output_matches, stead_binary};
 
 /// The timeout of one command, which may wait for several rollouts.
 const COMMAND_TIMEOUT_SECS: &str = "600";
@@ -38,6 +39,18 @@ pub(crate) fn generate(args: &str) -> String {
         command::run(Command::new(stead_binary()).args(["new", "--offline"]).args(args.split_whitespace()));
     assert!(output.status.success(), "stead new {args}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("UTF-8")
+}
+
+/// Starts a server on the first host, and workers on the others.
+fn start_cluster(hosts: &Hosts, images: &[&str]) -> (Stead, Vec<Stead>) {
+    if hosts.count() == 1 {
+        return (hosts.up(0, images, &[]), Vec::new());
+    }
+    let server = hosts.up(0, images, &["--links=vxlan"]);
+    let line = server.run("node token");
+    let workers = Vec::from_iter((1..hosts.count()).map(|host| hosts.join(host, &line, images, &[])));
+    server.wait("condition=Ready", "nodes --all");
+    (server, workers)
 }
 
 /// Runs the steps that all engines share to replace a database's certificate.

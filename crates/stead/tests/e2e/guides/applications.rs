@@ -4,9 +4,9 @@ use super::Guide;
 use crate::harness::Hosts;
 
 /// Runs the guide between the functions of `applications.sh`. `own_steps` are those of only this engine.
-fn check(app: &str, image: &str, flags: &str, own_steps: &str) {
-    let hosts = Hosts::new(1);
-    let stead = &hosts.up(0, &[image], &[]);
+fn check(app: &str, image: &str, nodes: u8, flags: &str, own_steps: &str) {
+    let hosts = Hosts::new(nodes);
+    let (stead, _workers) = &super::start_cluster(&hosts, &[image]);
     let guide = Guide::open("databases/applications.md").replace("new postgres", &format!("new {app}"));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/guides/applications.sh");
     let step = |name: &str| guide.shell(stead, &format!("app={app}; source '{script}'; {name}"));
@@ -29,19 +29,27 @@ fn nightly_postgres_keeps_applications_apart() {
     check(
         "postgres",
         "timescaledb-ha",
+        2,
         flags,
-        "check_postgres_owners; check_pooler; check_copy --set archive=off",
+        "check_postgres_owners; check_owner_password; check_reader_cannot_write; check_recreated_namespace; \
+         check_pooler; check_copy --set archive=off",
     );
 }
 
 #[test]
 #[ignore = "needs root, image mysql"]
 fn nightly_mysql_keeps_applications_apart() {
-    check("mysql", "mysql", "--replicas 2 --memory 512Mi", "check_copy");
+    check("mysql", "mysql", 1, "--replicas 2 --memory 512Mi", "check_connection_reserve; check_copy");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn nightly_mariadb_keeps_applications_apart() {
-    check("mariadb", "mariadb", "--replicas 3 --memory 512Mi", "check_new_writer");
+    check(
+        "mariadb",
+        "mariadb",
+        1,
+        "--replicas 3 --memory 512Mi",
+        "check_connection_reserve; check_new_writer",
+    );
 }

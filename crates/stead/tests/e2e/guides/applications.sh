@@ -182,6 +182,51 @@ check_postgres_owners() {
   fails 'need the database postgres' new --drop-database postgres --apply
 }
 
+check_owner_password() {
+  sql worker "alter role app password 'stolen'"
+  eventually fails 'authentication failed' login app stolen app 'select 1'
+  prints 1 sql app 'select 1'
+}
+
+check_reader_cannot_write() {
+  local writable='set transaction read write;'
+  sql app "select lo_from_bytea(4242, 'large');
+    create function bump() returns int security definer language sql as 'insert into later values (3) returning id'"
+  sql admin "create role visitors; grant visitors to manual" app
+  sql admin "select lo_from_bytea(4243, 'old')" legacy
+  new --user auditor --read-only --apply
+  prints large sql auditor "select encode(lo_get(4242), 'escape')"
+  for call in 'bump()' 'lo_create(0)' 'lo_creat(-1)' "lo_from_bytea(0, '')"; do
+    fails 'permission denied for function' sql auditor "$writable select $call"
+  done
+  fails denied sql auditor "$writable select lo_put(4242, 0, 'x')"
+  prints 3 login manual manual app 'set role visitors; select bump()'
+  prints 1 sql worker 'select lo_unlink(lo_create(0))'
+  prints old sql legacy_writer "select encode(lo_get(4243), 'escape')"
+}
+
+check_recreated_namespace() {
+  stead create namespace team
+  new --user auditor --for-namespace team --apply
+  eventually prints auditor key shop-auditor username -n team
+  stead delete namespace team
+  stead create namespace team
+  new --apply
+  eventually prints '.*team was recreated.*' stead get events
+  prints '' key shop-auditor password -n team
+  new --user auditor --for-namespace team --apply
+  eventually prints auditor key shop-auditor username -n team
+}
+
+# The application and four further users can each hold their limit
+check_connection_reserve() {
+  local pod
+  for pod in shop-0 shop-1; do
+    eventually prints 30 sql admin 'select @@max_connections - 5 * @@global.max_user_connections' app \
+      --host $pod.shop-pods.default.svc
+  done
+}
+
 check_pooler() {
   local pooler=(--host shop-pooler.default.svc --port 6432)
   prints 5 sql blog 'select id from posts' blog "${pooler[@]}"
@@ -264,10 +309,26 @@ check_removal() {
   fails outdated stead apply --dry-run=server -f before-removal.yaml
 }
 
+# Tries the login of a removed user on both servers, and logs the results
+start_prober() {
+  local url
+  url="postgresql://blog:$(< blog-password)@shop-\$n.shop-pods/blog?connect_timeout=2"
+  stead run prober --image="$(stead get pod shop-0 -o 'jsonpath={.spec.containers[0].image}')" --command -- bash -c \
+    "trap exit TERM; while sleep 0.1; do n=\$((1 - n)); psql \"$url\" -Atc \"select 'admitted'\"; done"
+  eventually prints '.*authentication failed.*' stead logs prober
+}
+
 check_restore() {
   new --database wiki --apply
+  [ "$app" != postgres ] || start_prober
   stead restore shop --from before-removal --yes
   eventually prints 1 sql wiki 'select 1'
+  if [ "$app" = postgres ]; then
+    stead rollout status sts/shop
+    stead logs prober > attempts
+    stead delete pod prober
+    if grep admitted attempts; then return 1; fi
+  fi
   check_locked_out
   new --database blog --apply
   prints 5 sql blog 'select id from posts'
@@ -275,10 +336,19 @@ check_restore() {
 }
 
 check_drop() {
+  prints '.*shop-[0-9]{8}-.*' stead get groupsnapshots
   fails 'does not exist|Unknown database' sql admin 'select 1' blog
   prints 1 sql app 'select id from orders'
   new --database blog --apply
   sql blog 'create table posts (id int primary key)'
+  local snapshots
+  snapshots=$(stead get groupsnapshots -o name)
+  new --drop-database blog --no-snapshot --apply
+  prints "$snapshots" stead get groupsnapshots -o name
+}
+
+is_explained() {
+  [[ $(stead why sts/shop) == *'cannot apply the user manual'*'exists already'*'--remove-user manual --apply'* ]]
 }
 
 # A manifest has no check beforehand, and still does not take over a user
@@ -289,7 +359,9 @@ check_manifest() {
   eventually prints 1 sql visitor 'select id from orders'
   eventually prints visitor key shop-visitor username -n reports
   prints 7 login manual manual legacy 'select min(id) from notes'
+  eventually is_explained
   new --remove-user manual --apply
+  eventually fails '' is_explained
   prints 7 login manual manual legacy 'select min(id) from notes'
 }
 

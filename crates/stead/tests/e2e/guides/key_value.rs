@@ -129,6 +129,17 @@ fn roll_back_across_an_election(stead: &Stead) {
     assert!(elected.starts_with(&primary), "the Service selects {primary}, and its Sentinel {elected}");
 }
 
+/// Starts a pod that is named after its user, and writes the keys `USER/wN`.
+fn start_etcd_writer<'a>(stead: &'a Stead, name: &str, user: &str, password: &str) -> Writer<'a> {
+    let post = format!("curl -skf -m 9 https://{name}:2379/v3");
+    let write = format!(
+        r#"sleep 0.5; token=$({post}/auth/authenticate -d "{{\"name\":\"{user}\",\"password\":\"{password}\"}}" |
+        sed "s/.*token.: *.//; s/\".*//")
+        {post}/kv/put -H "Authorization: $token" -d "{{\"key\":\"$(printf {user}/w$n | base64)\"}}""#
+    );
+    Writer::start(stead, user, "curlimages/curl:8.10.1", &write)
+}
+
 #[test]
 #[ignore = "needs root"]
 fn etcd_keeps_writes_through_new_credentials_and_scaling() {
@@ -136,15 +147,7 @@ fn etcd_keeps_writes_through_new_credentials_and_scaling() {
     let guide =
         &Guide::open("databases/etcd.md").replace("256Mi", "256Mi --set busybox-image=busybox:latest");
     guide.run(stead, "Create");
-    let start_writer = |user: &str, password: &str| {
-        let post = "curl -skf -m 9 https://store:2379/v3";
-        let write = format!(
-            r#"sleep 0.5; token=$({post}/auth/authenticate -d "{{\"name\":\"{user}\",\"password\":\"{password}\"}}" |
-            sed "s/.*token.: *.//; s/\".*//")
-            {post}/kv/put -H "Authorization: $token" -d "{{\"key\":\"$(printf {user}/w$n | base64)\"}}""#
-        );
-        Writer::start(stead, user, "curlimages/curl:8.10.1", &write)
-    };
+    let start_writer = |user: &str, password: &str| start_etcd_writer(stead, "store", user, password);
     let get = "exec store-0 -- etcdctl --cacert /tls/ca.crt --endpoints https://store:2379 get greeting";
     let old_password = secret(guide, stead, "store-credentials", "password");
     let old = start_writer("app", &old_password);

@@ -156,6 +156,7 @@ check_target_is_closed() {
 check_first_copy() {
   import
   check_target_is_closed
+  prints 'needs an open database' new --database blog --apply
   equals 0 inside 'select count(*) from store.audit where what like "shop-%"'
 }
 
@@ -215,8 +216,20 @@ change_source() {
   [ "$app" = mysql ] || old 'do nextval(store.tickets)'
 }
 
+# The numbers arrive after the first check, so the switch finds them
+accept_rounded_json() {
+  [ "$app" = mysql ] || return 0
+  old 'create table store.digits (n int primary key, amount json) select 1 n, json_array(12345678901234567.891) amount'
+  prints 'would change (store.digits.amount)' new --finish-import
+  new --set import-json=rounded --apply
+  eventually stead exec "$(primary)" -- test -e /scripts/rounds-json
+}
+
 check_source_is_retired() {
   restart_source
+  equals shop stead get sts old -o 'jsonpath={.metadata.annotations.import\.stead\.dev/replaced-by}'
+  if old 'delete from store.written'; then return 1; fi
+  [ "$app" = mysql ] || equals 0 old 'select count(*) from mysql.event where status = "ENABLED"'
   prints 'is locked' login old root swordfish 'do 1'
   prints 'is locked' login old clerk till 'do 1'
   new --cancel-import && return 1
@@ -237,6 +250,7 @@ check_rows() {
   # In this collation, ü equals ue
   equals 1 login shop root swordfish "select count(*) from \`odd name\`.\`a\"b'c\\d\` where \`c\`\`d\` = 'Mueller'"
   [ "$(sql 'insert into kinds (single) values (1); select last_insert_id()')" -gt 90 ]
+  [ "$app" = mariadb ] || prints '[1.234567890123456' sql 'select amount from digits'
   [ "$app" = mysql ] || equals 4 sql 'select nextval(tickets)'
 }
 

@@ -1,6 +1,7 @@
 //! The replicas, the group and the point-in-time recovery of MySQL. `mysql_lifecycle.sh` has the steps.
 
 use super::Guide;
+use super::scaling::Scaling;
 use crate::examples::{Writer, assert_no_lost_writes};
 use crate::harness::Stead;
 
@@ -46,7 +47,12 @@ fn nightly_a_converted_group_keeps_every_write() {
     assert_eq!(guide.run(stead, "2. Verify the members").matches("ONLINE").count(), 3);
     guide.run(stead, "Switch over");
     step("check_switchover; check_memory; check_no_way_back");
-    step("check_group_scaling");
+    let scaling = Scaling { stead, writer: &writer, app: "mysql", name: "shop" };
+    scaling.grow(4, || ());
+    step("wait_for_members 4; elect shop-3");
+    // The primary leaves, so the writes fail until the Service follows its successor.
+    scaling.shrink(3);
+    step("wait_for_members 3");
     step("check_full_outage");
     step("check_rotation_while_alone");
     step("check_lost_majority");

@@ -182,13 +182,9 @@ check_no_way_back() {
   wait_for_members 3
 }
 
-check_group_scaling() {
-  new --replicas 4
-  wait_for_members 4
-  root shop-3 'select group_replication_set_as_primary(@@server_uuid)'
-  eventually equals shop-3 sql 'select @@hostname'
-  new --replicas 3
-  wait_for_members 3
+elect() {
+  root "$1" 'select group_replication_set_as_primary(@@server_uuid)'
+  eventually equals "$1" sql 'select @@hostname'
 }
 
 check_full_outage() {

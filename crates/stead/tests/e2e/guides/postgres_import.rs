@@ -91,6 +91,29 @@ fn kill_finish(stead: &Stead) {
     assert_source_is_blocked(stead);
 }
 
+/// Replication reconnects during the comparison, and a table that was already compared differs by then.
+fn assert_reconnection_repeats_the_comparison(stead: &Stead) {
+    let lock = stead.follow(
+        "exec shop-0 -c postgres -- psql -qAt -U postgres postgres -c begin -c 'lock orders' -c 'select 1' \
+         -c 'select pg_sleep(600)'",
+    );
+    lock.line();
+    let output = std::thread::scope(|scope| {
+        let finish = scope.spawn(|| stead.try_run(FINISH));
+        until("the comparison waits", || {
+            target(stead, "select count(*) from pg_locks where not granted") == "1"
+        });
+        target(stead, "update notes set note = 'missed' where note = 'a'");
+        source(stead, "select pg_terminate_backend(active_pid, 10000) from pg_replication_slots");
+        target(stead, "select pg_terminate_backend(pid) from pg_stat_activity where wait_event = 'PgSleep'");
+        finish.join().expect("the command runs")
+    });
+    assert_contains(&String::from_utf8_lossy(&output.stdout), &["replication has reconnected"]);
+    assert_contains(&String::from_utf8_lossy(&output.stderr), &["the rows of public.notes", "differ"]);
+    assert_eq!(source(stead, "select count(*) from notes"), "4", "the source is open again");
+    target(stead, "update notes set note = 'a' where note = 'missed'");
+}
+
 fn assert_contents_are_imported(stead: &Stead) {
     assert_eq!(target(stead, "select string_agg(note, '' order by note) from notes"), "aAbB");
     assert_eq!(target(stead, "select datcollate from pg_database where datname = 'template1'"), "en_US.utf8");
@@ -256,6 +279,9 @@ fn refused_stopped_and_cancelled_imports_leave_the_source_working() {
 
     // The target has never opened, so the source reopens.
     guide.run(stead, "Copy");
+    let refusal = stead.expect_failure("new postgres shop --database blog --apply");
+    assert_contains(&refusal, &["--database needs an open database", "--finish-import"]);
+    assert_reconnection_repeats_the_comparison(stead);
     kill_finish(stead);
     guide.run(stead, "Cancel");
     assert_eq!(source(stead, "select count(*) from pg_roles where rolcanlogin"), "3");

@@ -4,6 +4,8 @@ use std::fs;
 
 use super::cluster::{self, apply, damage, volume, wait_for_all, wait_until_unready, while_stopped};
 use super::{Guide, wait_for_output};
+use crate::examples::assert_no_lost_writes;
+use crate::guides::scaling::Scaling;
 use crate::harness::{Hosts, Stead, command, until};
 
 const IMAGES: [&str; 2] = ["etcd", "busybox"];
@@ -75,16 +77,26 @@ fn nightly_damaged_members_rejoin_only_while_the_others_have_a_quorum() {
 #[test]
 #[ignore = "needs root"]
 fn nightly_removed_members_return_and_settings_apply() {
-    let stead = &Stead::start("etcd-scale", &IMAGES);
+    let stead = &Stead::start("etcd-scale", &["etcd", "busybox", "curl"]);
+    let guide = Guide::open("databases/etcd.md").replace("store", "db");
     create(stead);
     let members =
         || String::from_utf8_lossy(&stead.try_run("connect db -- member list").stdout).lines().count();
-    // The scale-down also starts a rollout.
+    let password = super::secret(&guide, stead, "db-credentials", "password");
+    let writer = super::start_etcd_writer(stead, "db", "app", &password);
+    let scaling = Scaling { stead, writer: &writer, app: "etcd", name: "db" };
+    scaling.grow(5, || ());
+    assert_eq!(members(), 5);
+    // The requests that a leaving member has accepted fail.
+    scaling.shrink(3);
+    assert_eq!(members(), 3);
+    // This scale-down also starts a rollout.
     for (replicas, flags) in [(5, ""), (3, "--set history=2h"), (5, "")] {
         apply(stead, "etcd", replicas, flags);
         assert_eq!(members(), replicas);
     }
     assert_has(stead, "db-4", "greeting");
+    assert_no_lost_writes(writer.finish(), &stead.run("connect db -- get --prefix app/"));
 
     // Pods that are not running cannot remove their own members.
     let node = stead.field("nodes", ".items[0].metadata.name");
@@ -96,5 +108,5 @@ fn nightly_removed_members_return_and_settings_apply() {
     wait_for_all(stead);
 
     cluster::reject_misspelt_setting(stead, "etcd");
-    Guide::open("databases/etcd.md").replace("store", "db").run(stead, "Change a setting");
+    guide.run(stead, "Change a setting");
 }

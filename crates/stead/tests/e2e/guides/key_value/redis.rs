@@ -5,6 +5,7 @@ use std::fs;
 use super::cluster::{self, apply, damage, volume, wait_for_all, wait_until_unready, while_stopped};
 use super::{Guide, wait_for_output};
 use crate::examples::{Writer, assert_no_lost_writes};
+use crate::guides::scaling::Scaling;
 use crate::harness::{Hosts, Stead, kill_daemon_and_pods, until};
 
 const IMAGES: [&str; 2] = ["redis", "curl"];
@@ -169,14 +170,39 @@ fn nightly_newest_replica_takes_over_after_an_outage_without_the_primarys_node()
 #[ignore = "needs root"]
 fn nightly_scaling_and_settings_keep_writes_and_the_quorum() {
     let stead = &Stead::start("redis-scale", &IMAGES);
-    create(stead, 3);
+    create(stead, 1);
     let guide = Guide::open("databases/redis.md").replace("cache", "db");
     let password = super::secret(&guide, stead, "db-credentials", "password");
     let client =
         format!("redis-cli -e --tls --insecure --user app --pass {password} --no-auth-warning -h db");
     let writer =
         Writer::start(stead, "writer", "redis:7.4.11", &format!("sleep 1; timeout 9 {client} sadd w w$n"));
-    // The scale-down removes the primary.
+    let scaling = Scaling { stead, writer: &writer, app: "redis", name: "db" };
+    let wait_for_rule = |pods: usize, rule: &str| {
+        for pod in (0..pods).map(|ordinal| format!("db-{ordinal}")) {
+            until("the rule applies", || {
+                cli(stead, &pod, "config get min-replicas-to-write").ends_with(rule)
+            });
+        }
+    };
+    // Only the primary gets a node again. The new pods are held by PVCs that wait for a restore.
+    scaling.grow(3, || {
+        let hold =
+            |value: &str| stead.run(&format!("annotate pvc data-db-1 data-db-2 stead.dev/restoring{value}"));
+        hold("=default/none");
+        stead.run("uncordon -l kubernetes.io/hostname");
+        stead.replace_pod("db-0");
+        writer.wait_for_ack_after(writer.wait_for_ack_after(0));
+        assert_eq!(stead.field("pod/db-1 pod/db-2", ".items[*].status.phase"), "Pending Pending");
+        hold("-");
+    });
+    wait_for_rule(3, "1");
+    scaling.grow(5, || ());
+    wait_for_rule(5, "2");
+    assert_eq!(scaling.shrink(3), 0);
+    wait_for_rule(3, "1");
+
+    // This scale-down removes the primary.
     apply(stead, "redis", 5, "");
     until("db-4 is the primary", || {
         let primary = primary(stead);
@@ -192,6 +218,7 @@ fn nightly_scaling_and_settings_keep_writes_and_the_quorum() {
     for pod in roles(stead) {
         let info = format!("exec {pod} -- redis-cli -s /run/redis/sentinel.sock info sentinel");
         wait_for_output(stead, &info, "slaves=2,sentinels=3");
+        wait_for_output(stead, &info.replace("info sentinel", "sentinel master db"), "quorum\n2\n");
     }
     cluster::reject_misspelt_setting(stead, "redis");
     guide.run(stead, "Change a setting");
