@@ -54,6 +54,7 @@ impl Volumes {
         due: &HashSet<String>,
     ) -> Result<Vec<String>, VolumeError> {
         let Some(now) = now else { return self.empty_trash_where(&|name, _| due.contains(name)) };
+        self.end_old_reservations(now)?;
         let mut short_lived = self.trash_where(&|name| !name.starts_with("snapshot-"))?;
         short_lived.retain(|entry| entry.expires_at().is_some_and(|time| time <= now));
         let short_lived: HashSet<_> =

@@ -4,14 +4,16 @@
 //!
 //! Staging only *reserves* the entry in the trash, with a link that names the staged volume. The entry then does not
 //! expire, and is still listed, so a restore can be repeated or cancelled. The commit renames it to the staged volume,
-//! and removes the link once it has the record of the new volume.
+//! and removes the link once it has the record of the new volume. An unused reservation ends after 30 days.
 
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::time::SystemTime;
 
 use jiff::Timestamp;
 use storage_plan::copies::{Position, volume_of_copy};
+use storage_plan::space::trash::RETENTION;
 
 use crate::files::{entries, sync};
 use crate::image::{IMAGE, MOUNT};
@@ -93,6 +95,18 @@ impl Volumes {
         }
         let disk = self.locate(&staged.name)?;
         if reserved_for(&disk.volume_dir(&staged.name)?)?.is_some() { disk.adopt(staged) } else { Ok(()) }
+    }
+
+    /// Lets the entries expire again whose restores have ended while this node was down.
+    pub(crate) fn end_old_reservations(&self, now: SystemTime) -> Result<(), VolumeError> {
+        for entry in self.trash_where(&|name| !name.starts_with("snapshot-"))? {
+            let link = entry.dir.join(RESERVED);
+            let written = link.symlink_metadata().and_then(|link| link.modified());
+            if written.is_ok_and(|time| time + RETENTION <= now) {
+                stored::remove(&link)?;
+            }
+        }
+        Ok(())
     }
 
     /// Gives a former entry the record of the staged volume, and removes what describes the deleted one.
