@@ -33,16 +33,18 @@ fn written_bytes() -> u64 {
 }
 
 #[test]
-fn file_with_a_path_beyond_path_max_is_restored() {
+fn file_with_a_path_beyond_path_max_is_restored_and_uploaded() {
     let live = Live::with(&[("photo", "1")]);
     crate::tree::nest(&live.data, 700);
     let path = ("deeper/".repeat(700) + "row").into_bytes();
     let root = fs_tree::Target::open(&live.data).unwrap();
     root.create(&path, &fs_tree::entry::EntryKind::File(0)).unwrap().unwrap().write_all_at(b"42", 0).unwrap();
     let copy = live.copy();
-    root.remove(&path).unwrap();
-    stage(&live.volumes, "", Purpose::Restore, copy).unwrap().commit(|| Ok(())).unwrap();
-    assert_eq!(std::io::read_to_string(root.open_to_read(&path).unwrap()).unwrap(), "42");
+    for purpose in [Purpose::Restore, UPLOAD] {
+        root.remove(&path).unwrap();
+        stage(&live.volumes, "", purpose, copy.clone()).unwrap().commit(|| Ok(())).unwrap();
+        assert_eq!(std::io::read_to_string(root.open_to_read(&path).unwrap()).unwrap(), "42");
+    }
     fs_tree::removal::remove_tree(&live.data).unwrap();
 }
 
@@ -158,6 +160,30 @@ fn content_that_a_pod_changes_after_its_comparison_is_not_staged() {
         assert!(staged.unwrap_err().message.starts_with("\"/file\" changed in the volume"));
         assert_eq!(live.changes(), 0);
     }
+}
+
+#[test]
+fn content_that_a_pod_changes_after_a_restore_has_compared_it_is_not_staged() {
+    // A restore reads ahead, so the database's files are compared only if many others follow them.
+    let photos = Vec::from_iter((0..300).map(|number| format!("photos/{number}")));
+    let mut files = vec![("a.db", "1"), ("a.db-wal", "1"), ("z.db", "1"), ("z.db-wal", "1")];
+    files.extend(photos.iter().map(|name| (&**name, "1")));
+    let live = Live::with(&files);
+    let mut messages = live.copy();
+    let is_database =
+        |message: &Message| matches!(message, Message::Entry(entry) if entry.path.ends_with(b".db"));
+    let Some(Message::Entry(first)) = messages.iter().find(|message| is_database(message)) else { panic!() };
+    let first = String::from_utf8(first.path.clone()).unwrap();
+    messages.reverse();
+    let mut source = || {
+        if messages.len() == 1 {
+            live.damage(&first, 0);
+        }
+        Ok(messages.pop().unwrap())
+    };
+    let staged = live.volumes.stage_files("live", Change::default(), Purpose::Restore, &mut source);
+    assert!(staged.unwrap_err().message.starts_with(&format!("\"/{first}\" changed in the volume")));
+    assert_eq!(live.changes(), 0);
 }
 
 #[test]
