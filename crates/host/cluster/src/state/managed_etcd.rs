@@ -45,6 +45,11 @@ const CRASH_LOOP_THRESHOLD: u32 = 3;
 const STABLE_AFTER: Duration = Duration::from_secs(5);
 /// The delays between queries for etcd's versions.
 const VERSION_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+/// A standalone etcd has no peers, but still waits for up to two election timeouts at its start. This is the shortest
+/// that etcd accepts without more frequent timers.
+const STANDALONE_ELECTION_MILLIS: u32 = 500;
+/// The flags that override it for an etcd that is only read once.
+const QUICK_ELECTION: [&str; 2] = ["--heartbeat-interval=10", "--election-timeout=100"];
 /// The API's maximum request size plus a margin.
 const MAX_REQUEST: u32 = 4 << 20;
 /// The largest quota that the etcd project recommends. The space is not preallocated.
@@ -136,7 +141,9 @@ impl ManagedEtcd {
         let process = Arc::new(Mutex::new(Process::default()));
         let shared = Arc::clone(&process);
         let mut args = etcd_args(&data, &name, peers);
-        args.extend(once_with.map(OsString::from));
+        if let Some(flag) = once_with {
+            args.extend(QUICK_ELECTION.into_iter().chain([flag]).map(OsString::from));
+        }
         let launch = Launch {
             data,
             dir: run,
@@ -381,6 +388,7 @@ fn etcd_args(data: &Path, name: &str, peers: Option<&ClusterConfig>) -> Vec<OsSt
         let peer = "unix://peer:0";
         args.extend([
             flag("name", &"stead"),
+            flag("election-timeout", &STANDALONE_ELECTION_MILLIS),
             flag("listen-client-urls", &client),
             flag("advertise-client-urls", &client),
             flag("listen-peer-urls", &peer),

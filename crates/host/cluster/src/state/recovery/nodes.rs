@@ -26,6 +26,8 @@ use crate::presence::{self, Target};
 
 /// The timeout for the API, which may have no quorum.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A probe takes 3 s, so one that starts then ends just after [`LIST_TIMEOUT`], and need not be repeated.
+const PROBE_DELAY: Duration = Duration::from_millis(2100);
 /// The time for a running node to connect and renew its lease.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(25);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,7 +54,11 @@ pub(super) async fn probe_addresses<P: Future>(
         };
         Ok((addresses.clone(), addresses))
     };
-    cli::probe_during(wait, || saved_addresses(instance), probe).await
+    let expected = || async {
+        sleep(PROBE_DELAY).await;
+        instance.node_addresses().ok()
+    };
+    cli::probe_during(wait, expected, probe).await
 }
 
 /// Returns the addresses as this server last saw them, after the pause that separates two probes.
