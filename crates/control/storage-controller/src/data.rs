@@ -6,7 +6,7 @@ mod images;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use restic_repo::remote::{Connection, Session};
+use restic_repo::remote::{Connection, Patch, Session};
 use restic_repo::{Contents, Error, Source, Transfer, Writer};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -39,6 +39,11 @@ async fn start_session(
     blocking(move || Session::start(writer, connection, is_trusted, &sources)).await
 }
 
+/// Returns the path in a backup from which the volume `spec` gets the data of `source`.
+fn data_path(source: &str, spec: &VolumeSpec) -> PathBuf {
+    Path::new(VOLUMES_PATH).join(source).join(data_name(spec.is_device()))
+}
+
 /// Returns the name of a volume's data within its directory in a backup.
 fn data_name(is_device: bool) -> &'static str {
     if is_device { "image" } else { "data" }
@@ -50,6 +55,45 @@ pub(crate) async fn list_volumes(cx: &Context, node: &str) -> Result<Vec<String>
     let connection = connect(cx, node, &cancel).await?;
     let _cancel_on_drop = cancel.drop_guard();
     blocking(move || connection.list_volumes()).await
+}
+
+/// The volumes on a node that may have most of the data of a restore.
+pub(crate) struct Bases {
+    /// The volume whose data is replaced.
+    pub(crate) volume: String,
+    pub(crate) related: Option<String>,
+}
+
+/// Like [`restore_volume`], but stores only the difference to a snapshot of `bases` if that is better.
+pub(crate) async fn stage_volume(
+    cx: &Context,
+    contents: Arc<Contents>,
+    source: &str,
+    node: &str,
+    spec: &VolumeSpec,
+    Bases { volume, related }: Bases,
+    transfer: Transfer,
+) -> Result<Staged, Error> {
+    let from = data_path(source, spec);
+    let patch = Patch { spec: serde_json::json!(spec), volume: volume.clone(), related };
+    let cancel = transfer.cancel.child_token();
+    let connection = connect(cx, node, &cancel).await?;
+    let _cancel_on_drop = cancel.drop_guard();
+    let reader = Arc::clone(&contents);
+    let progress = Arc::clone(&transfer.progress);
+    let Err(reason) = blocking(move || reader.patch_on_node(&connection, &from, patch, &progress)).await?
+    else {
+        return Ok(Staged::Difference);
+    };
+    tracing::info!("volume {volume} is replaced with a copy of the backup: {reason}");
+    restore_volume(cx, contents, source, node, spec, Some(&volume), transfer).await.map(|_| Staged::Copy)
+}
+
+/// The form of a staged volume.
+pub(crate) enum Staged {
+    /// Its commit still has to be prepared.
+    Difference,
+    Copy,
 }
 
 /// Creates the volume `spec` on a node from the backup's volume `source`, and returns its data path. The volume exists
@@ -64,7 +108,7 @@ pub(crate) async fn restore_volume(
     base: Option<&str>,
     transfer: Transfer,
 ) -> Result<PathBuf, Error> {
-    let from = Path::new(VOLUMES_PATH).join(source).join(data_name(spec.is_device()));
+    let from = data_path(source, spec);
     let spec = serde_json::json!(spec);
     let base = base.map(|name| Source::Volume(name.to_owned()));
     let cancel = transfer.cancel.child_token();

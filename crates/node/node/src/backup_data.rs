@@ -11,8 +11,8 @@ use std::time::UNIX_EPOCH;
 use parking_lot::Mutex;
 use restic_repo::Error;
 use restic_repo::remote::{
-    self, CapturedRecord, Connection, Fill, FullScan, ImportedImages, NodeStorage, Resume, Snapshot, Source,
-    Tracker,
+    self, Build, CapturedRecord, Connection, Fill, FullScan, ImportedImages, NodeStorage, Patch, Resume,
+    Snapshot, Source, Tracker,
 };
 use serde_json::Value;
 use storage_plan::backup::stored::Root;
@@ -70,6 +70,10 @@ fn identity(path: &Path) -> Option<String> {
     let metadata = path.metadata().ok().filter(std::fs::Metadata::is_dir)?;
     let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     Some(format!("{}-{}", metadata.ino(), created.unwrap_or_default().as_nanos()))
+}
+
+fn unbox(error: Box<dyn std::error::Error>) -> Error {
+    error.downcast::<Error>().map_or_else(Error::node, |error| *error)
 }
 
 impl Storage {
@@ -182,6 +186,19 @@ impl NodeStorage for Storage {
                 Ok(fill(path, headroom, file)?)
             },
         );
-        created.map_err(|error| error.downcast::<Error>().map_or_else(Error::node, |error| *error))
+        created.map_err(unbox)
+    }
+
+    fn check_room(&self, spec: &Value, bytes: u64, has_base: bool) -> Result<(), Error> {
+        let spec = serde_json::from_value(spec.clone()).map_err(Error::node)?;
+        self.host.volumes.check_room(&spec, bytes, has_base).map_err(Error::node)
+    }
+
+    fn build_volume(&self, patch: Patch, bytes: u64, build: Build<'_>) -> Result<bool, Error> {
+        let spec = serde_json::from_value(patch.spec).map_err(Error::node)?;
+        let related = patch.related.as_deref();
+        let built =
+            self.host.volumes.stage_packed(&spec, &patch.volume, related, bytes, |tree| Ok(build(tree)?));
+        built.map_err(unbox)
     }
 }

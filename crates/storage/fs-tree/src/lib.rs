@@ -54,7 +54,7 @@ pub use priority::at_idle_priority;
 pub use proof::{MIN_TRACKED_BYTES, Proof};
 pub use scan::Root;
 pub use stage::{Reflink, Stage, Staged};
-pub use stored::{StoredFile, StoredTree, Visit, next_data};
+pub use stored::{StoredFile, StoredTree, TreeBuilder, Visit, next_data};
 pub use sys::{is_open_elsewhere, start_writeback};
 pub use target::{Target, set_metadata, write_sparse};
 pub use tracking::{Changes, FullScan, Mark, Tracker, nonce};

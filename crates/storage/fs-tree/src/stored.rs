@@ -41,6 +41,27 @@ pub trait StoredFile: Sync {
     fn identity(&self, range: Range<u64>) -> Option<Hash>;
 }
 
+/// Receives a tree of which most content is already stored. Entries and ranges come in any order and on any thread, but
+/// a file before its ranges. The bytes that never arrive are zeros. All methods fail if the tree is malformed, the disk
+/// is full, or on an I/O error.
+pub trait TreeBuilder: Sync {
+    /// Returns the size of new content beyond which a plain copy is better.
+    fn budget(&self) -> u64;
+
+    /// Adds entries.
+    fn add(&self, entries: Vec<Entry>) -> io::Result<()>;
+
+    /// Fills ranges of files with local data that `is_wanted` accepts for their index. Returns which it has filled.
+    fn reuse(
+        &self,
+        parts: &[(&[u8], Range<u64>)],
+        is_wanted: &dyn Fn(usize, &[u8]) -> bool,
+    ) -> io::Result<Vec<bool>>;
+
+    /// Fills a range of a file.
+    fn write(&self, path: &[u8], offset: u64, data: &[u8]) -> io::Result<()>;
+}
+
 /// Returns the first offset from `offset` on that is in one of [`StoredFile::data_ranges`], or else `u64::MAX`.
 pub fn next_data(ranges: &[Range<u64>], offset: u64) -> u64 {
     let range = ranges.get(ranges.partition_point(|range| range.end <= offset));

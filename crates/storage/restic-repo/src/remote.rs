@@ -9,13 +9,14 @@
 mod agent;
 mod connection;
 mod message;
+mod patch;
 mod restore;
 mod session;
 #[cfg(test)]
 mod tests;
 
-pub use agent::{CapturedRecord, Fill, NodeStorage, Resume, Snapshot, serve};
+pub use agent::{Build, CapturedRecord, Fill, NodeStorage, Resume, Snapshot, serve};
 pub use connection::Connection;
 pub use fs_tree::{FullScan, Tracker};
-pub use message::{ImportedImages, Source};
+pub use message::{ImportedImages, Patch, Source};
 pub use session::{CapturedTree, Session};

@@ -1,14 +1,17 @@
 //! Reads the contents of a backup and restores them to disk.
 
 mod batches;
+mod build;
 mod checkpoint;
 mod extract;
 mod files;
+mod reuse;
 
 use std::ffi::OsStr;
 use std::path::{Component, Path};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
@@ -19,13 +22,18 @@ use crate::format::tree::{self, Kind, Node};
 use crate::index::Index;
 use crate::storage::{EncryptedFiles, StorageError};
 use crate::transfer::{Progress, RateLimiter};
+use crate::tree_reader::TreeReader;
+pub(crate) use build::Building;
 pub(crate) use extract::{Entry, Extractor, Target, Write};
+pub(crate) use reuse::Base;
 
 /// A reader for the contents of one backup.
 pub struct Contents {
     pub(crate) files: EncryptedFiles,
     pub(crate) index: Index,
     pub(crate) tree: Id,
+    /// A restore walks the directories several times.
+    pub(crate) trees: Mutex<TreeReader>,
     pub(crate) backup: String,
     pub(crate) location: String,
     pub(crate) bytes_per_second: Option<u64>,

@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
+
 use crate::error::Error;
 use crate::format::tree::Kind;
 use crate::index::Index;
@@ -83,7 +85,8 @@ impl Repository {
         cache: &'c mut Option<Contents>,
     ) -> Result<&'c Contents, Error> {
         let contents = cache.take().map_or_else(|| self.contents(backup), Ok)?;
-        Ok(cache.insert(Contents { tree: backup.tree, backup: backup.id.clone(), ..contents }))
+        let trees = Mutex::default();
+        Ok(cache.insert(Contents { tree: backup.tree, trees, backup: backup.id.clone(), ..contents }))
     }
 
     /// Opens a backup for reading.
@@ -96,6 +99,7 @@ impl Repository {
             index: Index::read(&self.files).map_err(self.map_error())?,
             files: self.files.clone(),
             tree: backup.tree,
+            trees: Mutex::default(),
             backup: backup.id.clone(),
             location: self.location().to_owned(),
             bytes_per_second: None,

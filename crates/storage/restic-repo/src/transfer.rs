@@ -85,6 +85,11 @@ impl Progress {
         self.add_done(other.done());
     }
 
+    pub(crate) fn subtract(&self, other: &Self) {
+        self.done.fetch_sub(other.done(), Relaxed);
+        self.total.fetch_sub(other.total(), Relaxed);
+    }
+
     /// Returns the counters and resets them.
     pub(crate) fn take(&self) -> Self {
         Self { done: self.done.swap(0, Relaxed).into(), total: self.total.swap(0, Relaxed).into() }

@@ -89,7 +89,7 @@ pub enum VolumeError {
         /// The volumes directory.
         path: PathBuf,
     },
-    /// There is too little free space for an image, which is allocated in full.
+    /// There is too little free space for an image, which is allocated in full, or for a restore.
     #[error("volume {name} needs {} more, but only {} is available on the file system of \
          {} ({} is reserved for the host): free space, or request less",
          format_bytes(*needed), format_bytes(*available), path.display(), format_bytes(*headroom))]

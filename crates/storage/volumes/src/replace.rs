@@ -34,6 +34,9 @@ pub struct ReplaceRequest {
     pub staged: VolumeSpec,
     /// The step.
     pub step: ReplaceStep,
+    /// Whether the replaced data is removed instead of kept for an undo.
+    #[serde(default)]
+    pub is_disposable: bool,
 }
 
 /// An operation on a staged volume.
@@ -43,7 +46,7 @@ pub enum ReplaceStep {
     StageEmpty,
     /// Create it from this snapshot.
     StageSnapshot(String),
-    /// Take it out of the trash.
+    /// Take it out of the trash if it is there, and prepare its commit.
     StageTrashed,
     /// Have the commit take this deleted volume from the trash. It fails if the data should be copied instead.
     StageDeleted(String),
@@ -73,7 +76,7 @@ impl Volumes {
         external: Option<&Path>,
         requester: &dyn Writers,
     ) -> Result<(), VolumeError> {
-        let ReplaceRequest { volume, staged, step } = request;
+        let ReplaceRequest { volume, staged, step, is_disposable } = request;
         match step {
             ReplaceStep::StageEmpty => self.provision(staged).map(drop),
             ReplaceStep::StageSnapshot(snapshot) => {
@@ -83,12 +86,12 @@ impl Volumes {
                 let disk = self.target_disk(staged)?;
                 let spec = VolumeSpec { lineage, position, time: Some(time), ..staged.clone() };
                 disk.stage_snapshot(&spec, snapshot, requester)?;
-                disk.prepare_exchange(volume, &staged.name, requester)
+                disk.prepare_exchange(volume, &staged.name, *is_disposable, requester)
             }
             ReplaceStep::StageTrashed => {
                 self.borrow_if_trashed(staged)?;
                 // The volume may have moved to another disk since its data was replaced.
-                self.target_disk(staged)?.prepare_exchange(volume, &staged.name, requester)
+                self.target_disk(staged)?.prepare_exchange(volume, &staged.name, *is_disposable, requester)
             }
             ReplaceStep::StageDeleted(name) => {
                 let disk = self.target_disk(staged)?;
@@ -105,7 +108,7 @@ impl Volumes {
                     Some(path) => self.exchange_contents(path, staged, operation)?,
                     None => self.target_disk(staged)?.exchange(volume, staged, operation)?,
                 }
-                if !keep_empty && external.is_none() && self.has_no_files(&staged.name) {
+                if external.is_none() && (*is_disposable || !keep_empty && self.has_no_files(&staged.name)) {
                     return self.purge(&staged.name);
                 }
                 self.delete(&staged.name, SystemTime::now()).map(drop)
@@ -271,7 +274,7 @@ mod tests {
     use crate::persistent::tests::{open, spec};
 
     fn request(step: ReplaceStep) -> ReplaceRequest {
-        ReplaceRequest { volume: "live".into(), staged: spec("staged"), step }
+        ReplaceRequest { volume: "live".into(), staged: spec("staged"), step, is_disposable: false }
     }
 
     fn commit(operation: &str) -> ReplaceRequest {

@@ -18,7 +18,7 @@ use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
 use super::Job;
 use super::source::{Data, Source};
-use crate::data::restore_volume;
+use crate::data::{self, Bases, Staged};
 use crate::layout::read_spec;
 use crate::{Error, ErrorContext, Result, blocking, csi};
 
@@ -68,10 +68,16 @@ impl Job {
         Ok(Target { node: node.to_owned(), volume: volume_name.to_owned(), staged })
     }
 
+    /// Returns whether the replaced data needs no undo.
+    fn is_disposable(&self) -> bool {
+        false
+    }
+
     /// Has the node execute a step. The outer error is the connection's, and the inner one the node's.
     pub(super) async fn request(&self, target: &Target, step: ReplaceStep) -> Result<Result<(), String>> {
         let mut stream = self.cx.nodes.open(&target.node, node_rpc::services::REPLACE_VOLUME).await?;
-        let request = ReplaceRequest { volume: target.volume.clone(), staged: target.staged.clone(), step };
+        let Target { volume, staged, .. } = target.clone();
+        let request = ReplaceRequest { volume, staged, step, is_disposable: self.is_disposable() };
         send(&mut stream, &request).await?;
         Ok(receive(&mut stream).await?)
     }
@@ -149,11 +155,16 @@ impl Job {
                 let VolumeSpec { lineage, position, time: stored, .. } =
                     blocking(move || read_spec(&reader, &name)).await?;
                 let staged = VolumeSpec { lineage, position, time: stored.or(time), ..target.staged.clone() };
-                let base = Some(target.volume.as_str());
+                // A rehearsal must read the repository, and not the snapshots of the original.
+                let related = self.is_disposable().then(|| volume.clone());
+                let bases = Bases { volume: target.volume.clone(), related };
                 let contents = Arc::clone(contents);
-                let restored =
-                    restore_volume(&self.cx, contents, volume, &target.node, &staged, base, transfer);
-                return restored.await.map(drop).context(&context);
+                let staging =
+                    data::stage_volume(&self.cx, contents, volume, &target.node, &staged, bases, transfer);
+                match staging.await.context(&context)? {
+                    Staged::Difference => ReplaceStep::StageTrashed,
+                    Staged::Copy => return Ok(()),
+                }
             }
             Data::Snapshot { name, node, .. } if *node != target.node => {
                 return self.fetch_snapshot(&target, name, node).await.context(&context);

@@ -6,12 +6,12 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use blocks::chunker::Chunker;
-use fs_tree::{FullScan, Root, Stage, StoredTree, Target, Tracker, for_each};
+use fs_tree::{FullScan, Root, Stage, StoredTree, Target, Tracker, TreeBuilder, for_each};
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::connection::Connection;
-use super::message::{DOES_NOT_FIT, ImportedImages, Outcome, Reply, Request, Source, Step};
+use super::message::{DOES_NOT_FIT, ImportedImages, Outcome, Patch, Reply, Request, Source, Step};
 use super::restore;
 use crate::capture::snapshot::{self, KnownChunks};
 use crate::capture::{BlobStore, Capture, Captured, Pipeline};
@@ -19,7 +19,7 @@ use crate::error::Error;
 use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
-use crate::restore::Extractor;
+use crate::restore::{Base, Building, Extractor};
 use crate::scratch::BlobSet;
 use crate::transfer::Progress;
 
@@ -31,6 +31,9 @@ pub type Fill<'a> = &'a dyn Fn(&Path, u64) -> Result<(), Error>;
 
 /// Like [`Fill`], with the file in which it records its progress.
 pub type Resume<'a> = &'a dyn Fn(&Path, u64, Option<&Path>) -> Result<(), Error>;
+
+/// Passes a volume's data to a builder.
+pub type Build<'a> = &'a dyn Fn(&dyn TreeBuilder) -> Result<(), Error>;
 
 /// The content of a snapshot, and its record.
 pub type Snapshot = (Box<dyn StoredTree>, Option<Value>);
@@ -70,6 +73,15 @@ pub trait NodeStorage: Sync {
     fn resume_volume(&self, spec: Value, _content: &str, fill: Resume<'_>) -> Result<PathBuf, Error> {
         self.create_volume(spec, &|to, headroom| fill(to, headroom, None))
     }
+    /// Checks that a volume with this much data can be created, before any is downloaded.
+    fn check_room(&self, _spec: &Value, _bytes: u64, _has_base: bool) -> Result<(), Error> {
+        Ok(())
+    }
+    /// Creates a staged volume with this much data atomically, unless it exists. Returns `false` if it has no snapshot
+    /// to share blocks with.
+    fn build_volume(&self, _patch: Patch, _bytes: u64, _build: Build<'_>) -> Result<bool, Error> {
+        Ok(false)
+    }
 }
 
 /// Serves one operation. Failures are reported to the peer, if it is still there.
@@ -80,8 +92,13 @@ pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
         Request::Capture { polynomial, sources, .. } => {
             Agent::new(connection, storage, polynomial)?.capture(&sources)
         }
-        Request::Restore { spec, content, base } => {
+        Request::Restore { spec, content, base, allocated } => {
+            let base = base.and_then(|source| open_base(storage, &source));
+            storage.check_room(&spec, allocated, base.is_some())?;
             restore_volume(connection, storage, spec, content, base.as_ref()).map(Reply::Restored)
+        }
+        Request::Patch { patch, bytes } => {
+            build_volume(connection, storage, patch, bytes).map(|()| Reply::Restored(PathBuf::new()))
         }
         _ => Err(Error::unexpected_message()),
     });
@@ -101,9 +118,8 @@ fn restore_volume(
     storage: &dyn NodeStorage,
     spec: Value,
     content: Option<Id>,
-    base: Option<&Source>,
+    base: Option<&Base>,
 ) -> Result<PathBuf, Error> {
-    let base = base.and_then(|source| open_base(storage, source));
     if base.is_some() {
         connection.send(&Reply::HasBase, &[])?;
     }
@@ -111,7 +127,10 @@ fn restore_volume(
         // The first message tells the peer whether to offer its chunks.
         connection.send(&Reply::Progress(progress.take()), &[])?;
         let fill: Resume<'_> = &|to, headroom, file| {
-            restore::receive(connection, &Extractor::new(to, headroom, file, progress), base.as_ref())
+            let extractor = Extractor::new(to, headroom, file, progress);
+            extractor.resumed.map_or(Ok(()), |chunks| connection.send(&Reply::Resumed(chunks), &[]))?;
+            let reuse = |writes: &[_]| extractor.reuse(writes, base.ok_or_else(Error::unexpected_message)?);
+            extractor.finish(restore::receive(connection, &extractor, &reuse))
         };
         match content {
             Some(content) => storage.resume_volume(spec, &content.to_string(), fill),
@@ -120,11 +139,30 @@ fn restore_volume(
     })
 }
 
+/// Creates a staged volume from the chunks that the node has, and those that the peer sends.
+fn build_volume(
+    connection: &Connection,
+    storage: &dyn NodeStorage,
+    patch: Patch,
+    bytes: u64,
+) -> Result<(), Error> {
+    let build: Build<'_> = &|builder| {
+        connection.send(&Reply::Budget(builder.budget()), &[])?;
+        let building = Building(builder);
+        restore::receive(connection, &building, &|writes| building.reuse(writes))
+    };
+    let is_built = with_progress(connection, |_| storage.build_volume(patch, bytes, build))?;
+    if is_built { Ok(()) } else { Err(Error::node("it has no snapshot to share blocks with")) }
+}
+
 /// Opens the data that a restore replaces, unless it is empty or inaccessible.
-fn open_base(storage: &dyn NodeStorage, source: &Source) -> Option<Target> {
+fn open_base(storage: &dyn NodeStorage, source: &Source) -> Option<Base> {
     let (path, _) = storage.locate(source).ok()?;
     let is_empty = path.read_dir().is_ok_and(|mut entries| entries.next().is_none());
-    if is_empty { None } else { Target::open(&path).ok() }
+    let tree = Target::open(&path).ok().filter(|_| !is_empty)?;
+    // The space of an image is guaranteed only while it shares no blocks.
+    let has_reflinks = path.is_dir() && Root::open(&path).is_ok_and(|root| root.has_reflinks());
+    Some(Base { tree, has_reflinks })
 }
 
 /// Reports progress while `work` runs, and closes the connection if the peer is gone.

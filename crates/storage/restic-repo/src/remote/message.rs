@@ -35,6 +35,17 @@ pub struct ImportedImages {
     pub paths: Vec<PathBuf>,
 }
 
+/// A staged volume that shares the blocks of a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Patch {
+    /// Its record.
+    pub spec: Value,
+    /// The volume whose data it will replace.
+    pub volume: String,
+    /// Another volume whose snapshots may have most of the data.
+    pub related: Option<String>,
+}
+
 /// A message to a node.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -63,6 +74,14 @@ pub(super) enum Request {
         /// The data that the volume will replace. The node may first respond with `HasBase`.
         #[serde(default)]
         base: Option<Source>,
+        /// The space that the files took.
+        #[serde(default)]
+        allocated: u64,
+    },
+    /// Starts a restore with this much data, of which all chunks are offered. The node responds with `Budget`.
+    Patch {
+        patch: Patch,
+        bytes: u64,
     },
     Create(Box<Entry>),
     /// Has the node take these chunks from the base if it has them there. It responds with `Reused`.
@@ -105,6 +124,8 @@ pub(super) enum Reply {
     Resumed(u64),
     /// The base of a restore has data, so the node accepts offers.
     HasBase,
+    /// A full copy is better than a patch that needs to download more than this many bytes.
+    Budget(u64),
     /// The numbers of the chunks that the node has written, for the offer that began with the chunk `first`.
     Reused {
         first: u64,
@@ -112,7 +133,7 @@ pub(super) enum Reply {
     },
     /// The result of a step for each source.
     Stepped(Vec<Result<Outcome, String>>),
-    /// The data path of the new volume.
+    /// The data path of the new volume. It is empty after a `Patch`.
     Restored(PathBuf),
     Failed(String),
 }

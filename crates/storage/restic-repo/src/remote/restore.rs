@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::connection::Connection;
 use super::message::{Reply, Request, Source};
 use crate::error::Error;
-use crate::restore::{Contents, Entry, Extractor, Target, Write};
+use crate::restore::{Contents, Entry, Target, Write};
 use crate::transfer::Progress;
 
 const MAX_THREADS: usize = 4;
@@ -35,41 +35,22 @@ impl Contents {
         base: Option<Source>,
         progress: &Progress,
     ) -> Result<PathBuf, Error> {
-        progress.add_total(self.size(from, &connection.closed)?);
+        let size = self.size(from, &connection.closed)?;
+        progress.add_total(size.written);
         let content = self.content_id(from, &spec).parse().ok();
-        connection.send(&Request::Restore { spec, content, base }, &[])?;
+        connection.send(&Request::Restore { spec, content, base, allocated: size.allocated }, &[])?;
         let (first, _) = connection.receive_reply()?;
-        let node = RestoringNode {
-            connection,
-            has_base: matches!(first, Reply::HasBase),
-            offers: Mutex::new(Some(HashMap::new())),
-            resumed: AtomicU64::new(0),
-        };
+        let node = RestoringNode::new(connection, matches!(first, Reply::HasBase));
         // Only a node that resumes reports this, so sending starts at once. Writing a chunk twice does no harm.
         let skip =
             |number, size| (number < node.resumed.load(Relaxed)).then(|| progress.add_done(size)).is_some();
-        std::thread::scope(|scope| {
-            let sending = scope.spawn(|| {
-                match self
-                    .restore_to(from, &node, &skip, &connection.closed)
-                    .and_then(|()| connection.send(&Request::Commit, &[]))
-                {
-                    // The replies have the reason, or show that the volume exists.
-                    Err(Error::Node(_) | Error::Cancelled) => Ok(()),
-                    sent => sent.inspect_err(|_| connection.closed.cancel()),
-                }
-            });
-            let restored = node.await_restored(first, progress);
-            connection.closed.cancel();
-            *node.offers.lock() = None;
-            sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(restored)
-        })
+        node.run(first, progress, || self.restore_to(from, &node, &skip, &connection.closed))
     }
 }
 
 /// The node that receives a restore.
-struct RestoringNode<'a> {
-    connection: &'a Connection,
+pub(super) struct RestoringNode<'a> {
+    pub(super) connection: &'a Connection,
     has_base: bool,
     /// The offers that wait for a reply, by their first chunk. `None` after the last reply.
     offers: Mutex<Option<HashMap<u64, mpsc::Sender<Vec<u64>>>>>,
@@ -77,7 +58,33 @@ struct RestoringNode<'a> {
     resumed: AtomicU64,
 }
 
-impl RestoringNode<'_> {
+impl<'a> RestoringNode<'a> {
+    pub(super) fn new(connection: &'a Connection, has_base: bool) -> Self {
+        Self { connection, has_base, offers: Mutex::new(Some(HashMap::new())), resumed: AtomicU64::new(0) }
+    }
+
+    /// Handles the replies from `first` on while `send` runs, then commits. Returns the data path.
+    pub(super) fn run(
+        &self,
+        first: Reply,
+        progress: &Progress,
+        send: impl FnOnce() -> Result<(), Error> + Send,
+    ) -> Result<PathBuf, Error> {
+        let connection = self.connection;
+        std::thread::scope(|scope| {
+            let sending =
+                scope.spawn(|| match send().and_then(|()| connection.send(&Request::Commit, &[])) {
+                    // The replies have the reason, or show that the volume exists.
+                    Err(Error::Node(_) | Error::Cancelled) => Ok(()),
+                    sent => sent.inspect_err(|_| connection.closed.cancel()),
+                });
+            let restored = self.await_restored(first, progress);
+            connection.closed.cancel();
+            *self.offers.lock() = None;
+            sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(restored)
+        })
+    }
+
     /// Handles `reply` and those that follow it.
     fn await_restored(&self, mut reply: Reply, progress: &Progress) -> Result<PathBuf, Error> {
         loop {
@@ -114,27 +121,29 @@ impl Target for RestoringNode<'_> {
     fn write(&self, writes: Vec<Write>, chunks: Bytes) -> Result<(), Error> {
         self.connection.send(&Request::Write(writes), &chunks)
     }
+
+    fn has_base(&self) -> bool {
+        self.has_base
+    }
 }
 
-/// Writes the files that the peer sends, with the chunks that `base` has. Succeeds only if the peer commits.
-pub(super) fn receive(
-    connection: &Connection,
-    extractor: &Extractor<'_>,
-    base: Option<&fs_tree::Target>,
-) -> Result<(), Error> {
-    extractor.resumed.map_or(Ok(()), |chunks| connection.send(&Reply::Resumed(chunks), &[]))?;
+/// Writes an offer's chunks that the node has, and returns their numbers.
+type Reuse<'a> = &'a (dyn Fn(&[Write]) -> Result<Vec<u64>, Error> + Sync);
+
+/// Passes the files that the peer sends to `target`. Succeeds only if the peer commits.
+pub(super) fn receive(connection: &Connection, target: &dyn Target, reuse: Reuse<'_>) -> Result<(), Error> {
     let next_batch = || loop {
         match connection.receive_request()? {
-            (Request::Create(entry), _) => extractor.create(*entry)?,
+            (Request::Create(entry), _) => target.create(*entry)?,
             (Request::Commit, _) => return Ok(None),
             batch => return Ok(Some(batch)),
         }
     };
-    let process = |batch: Result<_, Error>| match (batch?, base) {
-        ((Request::Write(writes), chunks), _) => extractor.write(writes, chunks),
-        ((Request::Offer(writes), _), Some(base)) => {
+    let process = |batch: Result<_, Error>| match batch? {
+        (Request::Write(writes), chunks) => target.write(writes, chunks),
+        (Request::Offer(writes), _) => {
             let first = writes.first().map_or(0, |write| write.number);
-            let reused = extractor.reuse(&writes, base);
+            let reused = reuse(&writes);
             // The peer needs a reply after a failure too, because another thread waits for its next request.
             let numbers = reused.as_ref().map_or(Vec::new(), Clone::clone);
             reused.and(connection.send(&Reply::Reused { first, numbers }, &[]))
@@ -142,5 +151,5 @@ pub(super) fn receive(
         _ => Err(Error::unexpected_message()),
     };
     // One more thread than CPUs receives while the others work.
-    extractor.finish(for_each(threads(MAX_THREADS) + 1, crate::until_error(next_batch), process))
+    for_each(threads(MAX_THREADS) + 1, crate::until_error(next_batch), process)
 }

@@ -4,6 +4,7 @@ mod base;
 mod changes;
 mod guards;
 mod holes;
+mod patch;
 mod resume;
 mod tracked;
 
@@ -26,6 +27,7 @@ struct DirectoryNode {
     headroom: u64,
     tracker: Arc<dyn Tracker>,
     resumes: bool,
+    builder: Option<Arc<patch::MemoryBuilder>>,
 }
 
 impl NodeStorage for DirectoryNode {
@@ -62,6 +64,10 @@ impl NodeStorage for DirectoryNode {
         }
         let path = self.dir.join("resumed");
         fill(&path, 0, Some(&self.dir.join("progress"))).map(|()| path)
+    }
+
+    fn build_volume(&self, _: Patch, _: u64, build: Build<'_>) -> Result<bool, Error> {
+        self.builder.as_deref().map_or(Ok(false), |builder| build(builder).map(|()| true))
     }
 
     fn create_volume(&self, _: Value, fill: Fill<'_>) -> Result<PathBuf, Error> {
@@ -125,7 +131,7 @@ impl Fixture {
     fn node(&self) -> DirectoryNode {
         let dir = self.dir.clone();
         let tracker = Arc::clone(&self.tracker);
-        DirectoryNode { dir, tracker, headroom: self.headroom, resumes: self.resumes }
+        DirectoryNode { dir, tracker, headroom: self.headroom, resumes: self.resumes, builder: None }
     }
 
     fn path(&self, name: &str) -> PathBuf {

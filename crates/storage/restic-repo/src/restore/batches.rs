@@ -15,7 +15,6 @@ use crate::format::tree::{Kind, Node};
 use crate::format::{FormatError, pack};
 use crate::index::PackedBlob;
 use crate::storage;
-use crate::tree_reader::TreeReader;
 
 /// The number of batches that are read concurrently.
 const READ_THREADS: usize = 5;
@@ -26,6 +25,17 @@ const BATCH_BYTES: u64 = 3 << 20;
 const MAX_BATCH_CHUNKS: usize = 512;
 /// Reading this many unneeded bytes is cheaper than another request.
 pub(super) const MAX_GAP_BYTES: u64 = 128 << 10;
+/// The same for a restore in place. A backup interleaves the chunks of several files, and the volume has most of them.
+const MAX_GAP_BYTES_WITH_BASE: u64 = 16 << 10;
+
+/// The size of the files below a path.
+#[derive(Default)]
+pub(crate) struct Size {
+    /// Without their chunks of zeros.
+    pub(crate) written: u64,
+    /// Also without their recorded holes.
+    pub(crate) allocated: u64,
+}
 
 /// A chunk to read, and its destination.
 struct PlannedWrite {
@@ -60,7 +70,6 @@ impl PlannedWrite {
 struct Walk<'a> {
     contents: &'a Contents,
     from: &'a Path,
-    trees: TreeReader,
     pending: Vec<(PathBuf, Node)>,
     /// The first path of each inode that has hard links.
     inodes: HashMap<(u64, u64), PathBuf>,
@@ -69,7 +78,7 @@ struct Walk<'a> {
 impl<'a> Walk<'a> {
     fn new(contents: &'a Contents, from: &'a Path) -> Result<Self, Error> {
         let pending = vec![(PathBuf::new(), contents.node(from)?)];
-        Ok(Self { contents, from, trees: TreeReader::default(), pending, inodes: HashMap::new() })
+        Ok(Self { contents, from, pending, inodes: HashMap::new() })
     }
 
     fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
@@ -79,7 +88,7 @@ impl<'a> Walk<'a> {
             && let Some(tree) = node.subtree
         {
             let blob = self.contents.index.locate(pack::Kind::Tree, &tree);
-            let nodes = blob.and_then(|blob| self.trees.read(&self.contents.files, &blob));
+            let nodes = blob.and_then(|blob| self.contents.trees.lock().read(&self.contents.files, &blob));
             let nodes = nodes.map_err(self.contents.error_at(&self.from.join(&path)))?;
             self.pending.extend(nodes.into_iter().rev().map(|node| (path.join(node.name()), node)));
         } else if node.links > 1 && node.inode != 0 {
@@ -92,15 +101,17 @@ impl<'a> Walk<'a> {
 
 impl Contents {
     /// Like [`Contents::data_size`], but does not look up the chunks.
-    pub(crate) fn size(&self, from: &Path, cancel: &CancellationToken) -> Result<u64, Error> {
+    pub(crate) fn size(&self, from: &Path, cancel: &CancellationToken) -> Result<Size, Error> {
         let mut walk = Walk::new(self, from)?;
-        let mut size = 0_u64;
+        let mut size = Size::default();
         while let Some(entry) = walk.next_entry()? {
             if cancel.is_cancelled() {
                 return Err(Error::Cancelled);
             }
             if has_data(&entry) {
-                size = size.saturating_add(entry.node.size.saturating_sub(entry.node.zero_bytes()));
+                let written = entry.node.size.saturating_sub(entry.node.zero_bytes());
+                size.written = size.written.saturating_add(written);
+                size.allocated = size.allocated.saturating_add(written.min(entry.node.data_size()));
             }
         }
         Ok(size)
@@ -212,8 +223,9 @@ impl Contents {
             return Ok(());
         }
         batch.sort_by_key(|write| (write.blob.pack, write.blob.offset));
-        let runs = batch
-            .chunk_by_mut(|a, b| a.blob.pack == b.blob.pack && b.blob.offset <= a.blob.end() + MAX_GAP_BYTES);
+        let gap = if target.has_base() { MAX_GAP_BYTES_WITH_BASE } else { MAX_GAP_BYTES };
+        let runs =
+            batch.chunk_by_mut(|a, b| a.blob.pack == b.blob.pack && b.blob.offset <= a.blob.end() + gap);
         for_each(REQUESTS_PER_BATCH, Vec::from_iter(runs).into_iter(), |run| {
             let first = run[0].blob;
             let end = run[run.len() - 1].blob.end();

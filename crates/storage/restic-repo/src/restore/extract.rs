@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -29,7 +29,7 @@ use crate::transfer::Progress;
 
 /// A path relative to the root of a restore. It need not be UTF-8.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RelativePath(#[serde(with = "base64_bytes")] Vec<u8>);
+pub(crate) struct RelativePath(#[serde(with = "base64_bytes")] pub(super) Vec<u8>);
 
 impl RelativePath {
     pub(super) fn new(path: &Path) -> Self {
@@ -78,6 +78,11 @@ impl Write {
     pub(crate) fn size(&self) -> u64 {
         self.uncompressed_length.map_or(self.length as u64, u64::from)
     }
+
+    /// Returns whether `next` continues the same file.
+    pub(super) fn precedes(&self, next: &Self) -> bool {
+        self.path == next.path && self.offset.checked_add(self.size()) == Some(next.offset)
+    }
 }
 
 /// The receiver of a restore.
@@ -90,6 +95,10 @@ pub(crate) trait Target: Sync {
     }
     /// Writes a batch of concatenated chunks. Calls come concurrently and in any order.
     fn write(&self, writes: Vec<Write>, chunks: Bytes) -> Result<(), Error>;
+    /// Returns whether the target replaces data that may have most of the chunks.
+    fn has_base(&self) -> bool {
+        false
+    }
 }
 
 /// Restores to a local path.
@@ -99,7 +108,7 @@ pub(crate) struct Extractor<'a> {
     tree: OnceLock<fs_tree::Target>,
     /// The number of bytes to leave free.
     headroom: u64,
-    progress: &'a Progress,
+    pub(super) progress: &'a Progress,
     /// The entries that still need their attributes or their link, each as JSON followed by its offset.
     unfinished: Mutex<Log>,
     checkpoint: Option<Checkpoint<'a>>,
@@ -173,7 +182,7 @@ impl<'a> Extractor<'a> {
         }
     }
 
-    fn tree(&self) -> io::Result<&fs_tree::Target> {
+    pub(super) fn tree(&self) -> io::Result<&fs_tree::Target> {
         self.tree.get().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -191,29 +200,11 @@ impl<'a> Extractor<'a> {
         self.tree.set(fs_tree::Target::open(self.root)?).map_err(|_| io::ErrorKind::AlreadyExists.into())
     }
 
-    /// Writes the chunks that `base` has at the same place, and returns their numbers. Only a chunk's hash counts, so
-    /// `base` may be damaged, or change meanwhile.
-    pub(crate) fn reuse(&self, writes: &[Write], base: &fs_tree::Target) -> Result<Vec<u64>, Error> {
-        self.check_space()?;
-        let mut reused = Vec::new();
-        let mut bytes = Vec::new();
-        for of_file in writes.chunk_by(|a, b| a.path == b.path) {
-            let Ok(file) = base.open_to_read(&of_file[0].path.0) else { continue };
-            for write in of_file {
-                bytes.resize(write.size() as usize, 0);
-                if file.read_exact_at(&mut bytes, write.offset).is_ok() && Id::digest(&bytes) == write.id {
-                    self.write_chunk(write, &bytes)
-                        .map_err(Error::file("write", &write.path.below(self.root)))?;
-                    self.progress.add_done(write.size());
-                    reused.push(write);
-                }
-            }
-        }
-        self.record(reused.iter().copied())?;
-        Ok(reused.iter().map(|write| write.number).collect())
+    pub(super) fn write_error(&self, write: &Write) -> impl FnOnce(io::Error) -> Error {
+        |error| Error::file("write", &write.path.below(self.root))(error)
     }
 
-    fn check_space(&self) -> Result<(), Error> {
+    pub(super) fn check_space(&self) -> Result<(), Error> {
         if statvfs(self.root).is_ok_and(|stat| stat.f_bavail * stat.f_frsize < self.headroom) {
             return Err(Error::file("write", self.root)(Errno::NOSPC.into()));
         }
@@ -221,14 +212,14 @@ impl<'a> Extractor<'a> {
     }
 
     /// Adds written chunks to the checkpoint.
-    fn record<'w>(&self, writes: impl Iterator<Item = &'w Write>) -> Result<(), Error> {
+    pub(super) fn record<'w>(&self, writes: impl Iterator<Item = &'w Write>) -> Result<(), Error> {
         let Some(checkpoint) = &self.checkpoint else { return Ok(()) };
         let chunks = writes.map(|write| (write.number, write.size())).collect();
         checkpoint.add(chunks).map_err(Error::file("sync", self.root))
     }
 
     /// A backup does not record holes, so every block of zeros becomes one.
-    fn write_chunk(&self, write: &Write, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write_chunk(&self, write: &Write, bytes: &[u8]) -> io::Result<()> {
         let tree = self.tree()?;
         let path = &write.path.0;
         if let Some(node) = &write.file {
@@ -239,7 +230,9 @@ impl<'a> Extractor<'a> {
             return set_metadata(&file, &to_meta(node)?);
         }
         let file = tree.open_file(path)?;
-        write_sparse(&file, bytes, write.offset, 0)?;
+        // A file may have a clone of other data in this place. An image never has, and stays allocated.
+        let zeros_from = if write.path.is_root() { 0 } else { u64::MAX };
+        write_sparse(&file, bytes, write.offset, zeros_from)?;
         // This hint starts the writeback, which then overlaps with the restore instead of following it.
         let _ = fadvise(&file, write.offset, NonZeroU64::new(bytes.len() as u64), Advice::DontNeed);
         Ok(())
@@ -265,9 +258,7 @@ impl Target for Extractor<'_> {
     fn write(&self, writes: Vec<Write>, mut chunks: Bytes) -> Result<(), Error> {
         self.check_space()?;
         // Adjacent chunks are written together, because each write starts its own writeback.
-        for run in
-            writes.chunk_by(|a, b| a.path == b.path && a.offset.checked_add(a.size()) == Some(b.offset))
-        {
+        for run in writes.chunk_by(Write::precedes) {
             let path = run[0].path.below(self.root);
             let mut plain = Vec::new();
             for write in run {

@@ -115,7 +115,7 @@ async fn unavailable_source_is_not_copied() {
                     nodes
                         .a
                         .replace(
-                            &ReplaceRequest { volume: NAME.into(), staged, step },
+                            &ReplaceRequest { volume: NAME.into(), staged, step, is_disposable: false },
                             None,
                             &volumes::NoWriters,
                         )

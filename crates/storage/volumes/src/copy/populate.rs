@@ -3,12 +3,18 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::statfs;
+
+use super::contents::has_reflinks;
 use super::{NoWriters, Staging};
 use crate::error::VolumeError;
 use crate::files::ensure_data_dir;
 use crate::image::IMAGE;
 use crate::persistent::Volumes;
 use crate::record::{Backing, VolumeSpec};
+
+/// ext4 and XFS.
+const UNCOMPRESSED_FILE_SYSTEMS: [i128; 2] = [0xEF53, 0x5846_5342];
 
 impl Volumes {
     /// Creates a volume that exists only once `fill` has succeeded and its data is durable. `fill` gets an empty
@@ -33,6 +39,23 @@ impl Volumes {
         fill(&data)?;
         disk.finish_populated(spec, &data, &staging.dir, &staging.fd)?;
         Ok(disk.open_copy(spec)?)
+    }
+
+    /// Checks that the disk has room to populate `spec` with `bytes` of data, if all of that is sure to need space. With
+    /// reflinks, it may share the blocks of a base.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is too full, or unavailable.
+    pub fn check_room(&self, spec: &VolumeSpec, bytes: u64, has_base: bool) -> Result<(), VolumeError> {
+        let disk = self.target_disk(spec)?;
+        // An image is allocated at once.
+        let needs_all = spec.backing == Backing::Directory
+            && statfs(&disk.dir).is_ok_and(|stat| UNCOMPRESSED_FILE_SYSTEMS.contains(&stat.f_type.into()))
+            && !(has_base && has_reflinks(&disk.dir))
+            && !disk.has_partial(&spec.name)
+            && !disk.volume_dir(&spec.name)?.exists();
+        if needs_all { disk.check_space(&spec.name, bytes) } else { Ok(()) }
     }
 
     /// Completes a volume whose `data` has been filled. A snapshot is packed if possible, and leaves `staging` behind.

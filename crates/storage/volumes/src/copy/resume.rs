@@ -99,6 +99,12 @@ impl Volumes {
         self.available_disks().iter().try_for_each(|disk| disk.remove_partial(is_expired))
     }
 
+    /// Returns whether this disk has a partial volume with a name.
+    pub(crate) fn has_partial(&self, name: &str) -> bool {
+        entries(&self.dir.join(STAGING_DIR))
+            .is_ok_and(|names| names.iter().any(|other| other.starts_with(&prefix(name))))
+    }
+
     /// Removes the partial volumes with a name.
     pub(crate) fn discard_partial(&self, name: &str) -> Result<(), VolumeError> {
         self.available_disks()

@@ -71,17 +71,34 @@ impl<'a> Capture<'a> {
         self.base.map.pages.is_empty()
     }
 
-    /// Returns the space that a round would take, and stores nothing.
+    /// Returns the space that a round would take, and stores nothing. It reads only the files whose metadata does not
+    /// tell. The round itself stops at the reserve if that has misled it.
     pub(super) fn estimate(mut self, round: &Round<'_>, listing: &Listing) -> io::Result<u64> {
         self.store.is_dry_run = true;
-        let mut entries = 0;
+        let mut bytes = 0;
         for item in listing.items() {
-            entries += 1;
+            bytes += NODE_BYTES;
             if item.is_file() {
-                self.file(round, &item, false, &Scrub::default())?;
+                match self.presumed_bytes(&item)? {
+                    Some(presumed) => bytes += presumed,
+                    None => drop(self.file(round, &item, false, &Scrub::default())?),
+                }
             }
         }
-        Ok(self.store.stored_bytes + entries * NODE_BYTES)
+        Ok(bytes + self.store.stored_bytes)
+    }
+
+    /// Returns the space for a file that resembles the base's, or that is small and new.
+    fn presumed_bytes(&mut self, item: &Item<'_>) -> io::Result<Option<u64>> {
+        let listed = &item.listed.entry;
+        let is_small = listed.version.size < MIN_TRACKED_BYTES;
+        let key = node::key(listed);
+        Ok(match self.base.find(&self.store.pool, &item.path)? {
+            // The tracker knows the writes to a large file, unless that has been replaced.
+            Some(known) => (known.resembles(listed) && (is_small || known.key != key)).then_some(0),
+            None => (is_small && self.base.find(&self.store.pool, &key)?.is_none())
+                .then(|| item.data_bytes().next_multiple_of(BLOCK)),
+        })
     }
 
     /// Stores the changes since the last round. No round follows a successful frozen one.

@@ -7,6 +7,7 @@
 //! **Invariant: a block is written only into a hole, and before any map refers to it. It is freed only after the maps
 //! beside all of the pool's links have been read.**
 
+mod build;
 mod capture;
 mod checksums;
 mod collect;
@@ -154,8 +155,7 @@ impl Volumes {
         static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
         let _guard = ONE_AT_A_TIME.lock();
         let source = spec.snapshot.clone().unwrap_or_default();
-        let others = self.snapshots_of(&source.volume).filter(|(_, dir)| is_packed(dir));
-        let base = others.min_by_key(|(taken_at, _)| taken_at.abs_diff(source.taken_at)).map(|(_, dir)| dir);
+        let base = self.closest_snapshot(&source.volume, source.taken_at);
         let staging = Staging::new(self, &spec.name)?;
         let limits = Limits::new(self.headroom()?, &NoWriters);
         let pack = || {

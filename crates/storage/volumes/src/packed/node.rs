@@ -59,7 +59,17 @@ pub(super) fn key(listed: &DirEntry<'_>) -> Vec<u8> {
 }
 
 impl Node {
-    pub(super) fn new(Entry { path, meta, kind }: Entry, listed: &DirEntry<'_>, mark: Option<Mark>) -> Self {
+    pub(super) fn new(mut entry: Entry, listed: &DirEntry<'_>, mark: Option<Mark>) -> Self {
+        entry.meta.accessed = Some(split_time(listed.atime));
+        Self {
+            key: if matches!(entry.kind, EntryKind::File(_)) { key(listed) } else { Vec::new() },
+            mark: mark.map_or_else(Vec::new, |mark| vec![mark.history, mark.sequence]),
+            ..Self::from_entry(entry)
+        }
+    }
+
+    /// Returns a node without a source file.
+    pub(super) fn from_entry(Entry { path, meta, kind }: Entry) -> Self {
         let (kind, device) = match kind {
             EntryKind::Directory(_) => (None, 0),
             EntryKind::File(size) => (Some(Kind::File(size)), 0),
@@ -67,9 +77,8 @@ impl Node {
             EntryKind::HardLink(first) => (Some(Kind::HardLink(first)), 0),
             EntryKind::Special(kind, device) => (Some(Kind::Special(kind)), device),
         };
-        let accessed = split_time(listed.atime);
+        let accessed = meta.accessed.unwrap_or(meta.modified);
         Self {
-            key: if matches!(kind, Some(Kind::File(_))) { key(listed) } else { Vec::new() },
             path,
             kind,
             device,
@@ -80,7 +89,6 @@ impl Node {
                 .into_iter()
                 .flat_map(|(name, value)| [name.into_bytes(), value])
                 .collect(),
-            mark: mark.map_or_else(Vec::new, |mark| vec![mark.history, mark.sequence]),
             ..Self::default()
         }
     }
@@ -144,11 +152,16 @@ impl Node {
         current == *self
     }
 
+    /// Returns whether a listed file has this one's size and modification time.
+    pub(super) fn resembles(&self, listed: &DirEntry<'_>) -> bool {
+        self.size() == Some(listed.version.size)
+            && self.times.starts_with(&<[i64; 2]>::from(split_time(listed.version.mtime)))
+    }
+
     /// Returns the evidence that the content equals that of the source file.
     pub(super) fn proof(&self, listed: &DirEntry<'_>) -> Proof {
-        let is_current = self.settled_at.map(Into::into) == Some(listed.version.ctime)
-            && self.size() == Some(listed.version.size)
-            && self.times.starts_with(&<[i64; 2]>::from(split_time(listed.version.mtime)));
+        let is_current =
+            self.settled_at.map(Into::into) == Some(listed.version.ctime) && self.resembles(listed);
         let mark = self.mark.first_chunk().map(|&[history, sequence]| Mark { history, sequence });
         Proof { is_current, mark }
     }

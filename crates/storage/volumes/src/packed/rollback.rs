@@ -25,8 +25,9 @@ use super::{BASE_MAP, MAP, ORIGIN, Packed, data_name, is_packed, remove_packed};
 use crate::copy::round::{Limits, Round};
 use crate::copy::{Staging, is_untracked};
 use crate::files::{ensure_dir, entries, sync};
+use crate::image::MOUNT;
 use crate::persistent::{has_content, has_plain_content};
-use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
+use crate::{Backing, FsStats, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
 
 /// The directory with the files of the volumes that are being patched.
 const PATCHING_DIR: &str = ".patching";
@@ -68,11 +69,13 @@ impl Volumes {
         self.finish(staged, &staging.dir, &staging.fd, &dir)
     }
 
-    /// Verifies a packed staged volume, and does the slow part of its commit. It does not change `volume`.
+    /// Verifies a packed staged volume, and does the slow part of its commit. It does not change `volume`. If that
+    /// `is_disposable`, fewer writes count for more than a short downtime.
     pub(crate) fn prepare_exchange(
         &self,
         volume: &str,
         staged: &str,
+        is_disposable: bool,
         requester: &dyn Writers,
     ) -> Result<(), VolumeError> {
         let dir = self.volume_dir(staged)?;
@@ -92,7 +95,7 @@ impl Volumes {
             let method = if !self.can_patch(volume, staged) {
                 method::smaller(available, copy_space, None)
             } else if method::leaves_space(available, copy_space) {
-                self.cheaper_method(volume, &dir, &wanted)?
+                self.cheaper_method(volume, &dir, &wanted, is_disposable)?
             } else {
                 let patch_space = self.estimate_patch(volume, &dir, &wanted.map, requester)?;
                 method::smaller(available, copy_space, Some(patch_space))
@@ -138,8 +141,18 @@ impl Volumes {
             capture.finish_verified()
         };
         let current = pack().map_err(self.unpack_error(volume))?;
+        self.check_growth(volume, staged, wanted.map.data_bytes.saturating_sub(current.data_bytes))?;
         wanted.verify(&current, limits).map_err(self.unpack_error(staged))?;
         current.write(&dir.join(BASE_MAP)).map_err(self.unpack_error(staged))
+    }
+
+    /// Checks that an image has room for the data of another volume, before the pods are stopped for it.
+    fn check_growth(&self, volume: &str, staged: &str, bytes: u64) -> Result<(), VolumeError> {
+        let image = FsStats::for_mount(&self.volume_dir(volume)?.join(MOUNT));
+        if image.is_some_and(|image| image.capacity.saturating_sub(image.used) < bytes) {
+            return Err(VolumeError::DoesNotFit { name: volume.to_owned(), from: staged.to_owned() });
+        }
+        Ok(())
     }
 
     /// Gives a staged volume its plain data, or else patches the files of `volume`, which the caller has locked.
@@ -152,7 +165,7 @@ impl Volumes {
             self.can_patch(volume, staged) && base.is_ok_and(|base| base.has_checksums)
         };
         if !is_prepared() {
-            self.prepare_exchange(volume, staged, &NoWriters)?;
+            self.prepare_exchange(volume, staged, false, &NoWriters)?;
         }
         if !is_prepared() {
             return self.unpack(staged, self.headroom()?).map(|()| None);
@@ -204,9 +217,14 @@ impl Volumes {
 
     fn can_patch(&self, volume: &str, staged: &str) -> bool {
         is_packed(&self.dir.join(staged))
-            && self.describe(volume).ok().zip(self.describe(staged).ok()).is_some_and(|(live, staged)| {
-                live.has_same_storage(&staged) && self.dir.join(volume).join(data_name(&live)).exists()
-            })
+            && self.describe(staged).is_ok_and(|staged| self.has_storage_of(volume, &staged))
+    }
+
+    /// Returns whether a volume has plain data on this disk, in the kind of storage that `staged` needs.
+    pub(super) fn has_storage_of(&self, volume: &str, staged: &VolumeSpec) -> bool {
+        self.describe(volume).is_ok_and(|live| {
+            live.has_same_storage(staged) && self.dir.join(volume).join(data_name(&live)).exists()
+        })
     }
 
     fn open_live(&self, volume: &str) -> Result<Root, VolumeError> {
@@ -231,12 +249,13 @@ impl Volumes {
         volume: &str,
         staged_dir: &Path,
         wanted: &Packed,
+        is_disposable: bool,
     ) -> Result<Method, VolumeError> {
         let root = self.open_live(volume)?;
         let choose = || {
             let listing = root.scan(true)?;
             // The commit would read the large files again, while the pods are down.
-            if is_untracked(&root, &listing) {
+            if !is_disposable && is_untracked(&root, &listing) {
                 return Ok(Method::Unpack);
             }
             let latest = self.latest_snapshot(volume, Some(wanted.pool.id));

@@ -114,6 +114,38 @@ fn restore_downloads_only_the_chunks_that_the_volume_lacks() {
 
 #[test]
 #[ignore = "needs root"]
+fn volume_with_a_snapshot_is_patched_from_a_backup_and_the_undo_needs_neither() {
+    let offsite = OffsiteStorage::new();
+    let stead = Stead::start("restore-patch", &["busybox"]);
+    stead.apply(&stateful_set("default", 1, "standard").to_string());
+    let write = "head -c 8000000 /dev/urandom >table; head -c 200000 /dev/urandom >small; ln small link";
+    in_pod(&stead, "db-0", &format!("cd /data; {write}; mkdir dir; ln -s ../row dir/row; echo old >row"));
+    let content = || in_pod(&stead, "db-0", "cd /data; md5sum table small link dir/*; stat -c %h small");
+    let inode = || in_pod(&stead, "db-0", "stat -c %i /data/table");
+    let saved = content();
+    stead.run(&offsite.backup_command("create", "--init -n default"));
+    in_pod(&stead, "db-0", "cd /data; echo new >row; rm link; echo more >>small; touch dir/new");
+    stead.run("volume snapshot sts/db --name later");
+    in_pod(&stead, "db-0", "echo last | dd of=/data/table bs=1k seek=5000 conv=notrunc");
+    let replaced = content();
+    let before = inode();
+
+    let output = stead.run(RESTORE);
+    assert_eq!(content(), saved);
+    let is_packed =
+        |entry: std::io::Result<fs::DirEntry>| entry.is_ok_and(|dir| dir.path().join("map").exists());
+    // With reflinks, the files are new ones that share their blocks.
+    if fs::read_dir(stead.dir().join("volumes")).expect("volumes").any(is_packed) {
+        assert_eq!(inode(), before);
+    }
+    stead.run("delete groupsnapshot later");
+    fs::rename(offsite.path("backups"), offsite.path("gone")).expect("a repository");
+    stead.run(&undo_command(&output));
+    assert_eq!(content(), replaced);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn no_pod_starts_on_a_volume_whose_restore_failed() {
     let (offsite, stead) = (OffsiteStorage::new(), Stead::start("restore-failed", &["busybox"]));
     stead.apply(&stateful_set("default", 1, "standard").to_string());

@@ -69,6 +69,26 @@ fn only_the_chunks_whose_content_differs_are_sent() {
 
 #[test]
 #[ignore = "needs root"]
+fn chunks_that_are_the_same_share_their_blocks_on_xfs() {
+    let mut fixture = Fixture::new("xfs");
+    let mut table = noise(16 << 20);
+    table[1 << 20..][..8192].fill(0);
+    fixture.create("table", &table);
+    fixture.create("unaligned", &noise((16 << 20) + 1));
+    shell(&fixture.dir, "cp -a --reflink=never volume original");
+    let (backup, _) = fixture.back_up();
+    fixture.resumes = true;
+    // The clone has this data where the backup has zeros.
+    shell(&fixture.dir, "printf damage | dd of=volume/table bs=1M seek=1 conv=notrunc; sync -f .");
+    let free = || rustix::fs::statvfs(&fixture.dir).map(|stat| stat.f_bavail * stat.f_frsize).unwrap();
+    let before = free();
+    assert_eq!(restore(&fixture, &backup).unwrap(), 64 << 10);
+    shell(&fixture.dir, "sync -f .; diff -r original resumed");
+    assert!(free() + (4 << 20) > before, "{}", before - free());
+}
+
+#[test]
+#[ignore = "needs root"]
 fn node_that_cannot_write_an_offered_chunk_reports_it() {
     let mut fixture = Fixture::new("tmpfs");
     fixture.create("table", &noise(FILE_BYTES));

@@ -98,7 +98,8 @@ impl Disk {
 
     pub(super) fn step(&self, staged: &str, step: ReplaceStep) -> Result<(), VolumeError> {
         let staged = VolumeSpec { name: staged.into(), ..self.spec.clone() };
-        self.volumes.replace(&ReplaceRequest { volume: "live".into(), staged, step }, None, &NoWriters)
+        let request = ReplaceRequest { volume: "live".into(), staged, step, is_disposable: false };
+        self.volumes.replace(&request, None, &NoWriters)
     }
 
     pub(super) fn commit(&self, staged: &str, operation: &str) -> Result<(), VolumeError> {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rand::prelude::*;
 use rustix::fs::{major, minor};
 
+use super::backups::Backup;
 use super::disk::{Contents, DIRECTORY, Disk, KINDS, Kind, MIB, Pods};
 use crate::{ReplaceStep, VolumeError, VolumeSpec};
 
@@ -40,6 +41,11 @@ fn check_sequence(file_system: &str, kind: Kind, seed: u64, steps: usize) {
             4..=6 => {
                 let (snapshot, mut expected) = copies[pick(copies.len())].clone();
                 let staged = format!("live.replaced-{step}");
+                // This makes the staging of the snapshot a repetition.
+                if step % 2 == 1 {
+                    let backup = Backup::of(&*disk.volumes.open_snapshot(&snapshot).unwrap().unwrap());
+                    backup.stage(&disk, &staged).unwrap();
+                }
                 for stage in [ReplaceStep::StageSnapshot(snapshot), ReplaceStep::StageTrashed]
                     .into_iter()
                     .take(1 + pick(2))
@@ -138,6 +144,8 @@ fn check_power_failure(flushes: u64, is_space_low: bool) -> bool {
         }
         disk.contents("live")
     });
+    let backup =
+        flushes.is_multiple_of(2).then(|| Backup::of(&*disk.volumes.open_snapshot("old").unwrap().unwrap()));
     if is_space_low {
         disk.leave_free(12 * MIB);
     }
@@ -149,7 +157,10 @@ fn check_power_failure(flushes: u64, is_space_low: bool) -> bool {
             match done {
                 0 => disk.snapshot("new", &|_| ()).map(drop),
                 1 => disk.step("deleted", ReplaceStep::Purge),
-                2 => disk.step(STAGED, ReplaceStep::StageSnapshot("old".into())),
+                2 => match &backup {
+                    Some(backup) => backup.stage(disk, STAGED)?.map(drop).ok_or(VolumeError::Cancelled),
+                    None => disk.step(STAGED, ReplaceStep::StageSnapshot("old".into())),
+                },
                 _ => disk.commit(STAGED, "1"),
             }?;
             done += 1;

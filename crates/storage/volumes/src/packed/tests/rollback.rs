@@ -133,6 +133,22 @@ fn volume_is_patched_if_no_copy_fits_and_the_downtime_costs_what_changed() {
 
 #[test]
 #[ignore = "needs root"]
+fn estimate_on_a_full_disk_reads_no_file_that_is_new_or_has_been_restored() {
+    let disk = Disk::new("ext4", DIRECTORY, 56);
+    shell(&disk.data(), "mkdir old; for name in $(seq 80); do yes $name | head -c 100K > old/$name; done");
+    disk.snapshot("first", &|_| ()).unwrap();
+    shell(&disk.data(), "cp -a old new; mv old ../old; cp -a new old; rm -r ../old");
+    disk.leave_free(4 * MIB);
+    let [read, _] = measure(|| {
+        let Err(VolumeError::NoSpaceForRollback { missing, .. }) = stage(&disk) else { panic!("it fits") };
+        assert!((3 * MIB..5 * MIB).contains(&missing), "{missing}");
+        Ok(())
+    });
+    assert!(read < MIB, "{read}");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn rollback_that_cannot_fit_changes_nothing_and_names_the_missing_space() {
     for kind in KINDS {
         let disk = with_table("ext4", kind);

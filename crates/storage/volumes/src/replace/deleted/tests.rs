@@ -25,7 +25,11 @@ fn with_deleted_volume() -> (tempfile::TempDir, Volumes, u64) {
 }
 
 fn step(volumes: &Volumes, staged: VolumeSpec, step: ReplaceStep) -> Result<(), VolumeError> {
-    volumes.replace(&ReplaceRequest { volume: "new".into(), staged, step }, None, &NoWriters)
+    volumes.replace(
+        &ReplaceRequest { volume: "new".into(), staged, step, is_disposable: false },
+        None,
+        &NoWriters,
+    )
 }
 
 /// Reserves the deleted volume as on a full disk.
@@ -78,6 +82,16 @@ fn cancelled_restore_leaves_the_entry_in_the_trash() {
         assert_eq!(volumes.copies_of("default", Some("data-postgres-0")).unwrap().pop(), before);
         commit(&volumes).unwrap_err();
         assert!(expire(&volumes).is_empty(), "it expires again");
+    }
+}
+
+#[test]
+fn reservation_whose_cleanup_never_arrives_ends() {
+    let (_dir, volumes, _) = with_deleted_volume();
+    stage(&volumes, &spec(STAGED)).unwrap();
+    for (age, remaining) in [(RETENTION / 2, 1), (RETENTION, 0)] {
+        volumes.expire_trash(Some(SystemTime::now() + age), &HashSet::new()).unwrap();
+        assert_eq!(volumes.trash().unwrap().len(), remaining);
     }
 }
 
