@@ -165,6 +165,10 @@ impl Operator {
     async fn play_accident(&mut self, event: Event) -> Result<()> {
         match event {
             Event::Damage(set, role, harm) => self.site.harm(set, role, harm)?,
+            Event::DelaySandboxes(place, seconds) => {
+                let node = self.locate(place).await;
+                self.site.machine(node).sandbox_delay = Duration::from_secs(seconds);
+            }
             Event::LimitSpace(place) => self.limit_space(self.locate(place).await),
             Event::FillDisk(place) => self.fill_disk(self.locate(place).await),
             Event::FreeDisk(place) => self.free_disk(self.locate(place).await),

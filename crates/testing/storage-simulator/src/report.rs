@@ -47,6 +47,8 @@ pub(crate) struct Report {
     pub(crate) violation: Option<Violation>,
     /// The number of faults that were injected.
     pub(crate) faults: usize,
+    /// The number of requests to stage, commit or discard a volume's data.
+    pub(crate) replace_steps: usize,
     /// A hash of all steps, with their times and the number of writes before each.
     pub(crate) steps: DefaultHasher,
     /// The name and the final phase of each operation that has ended.

@@ -198,6 +198,8 @@ pub(crate) enum Event {
     RevertDisk(NodeOrSet),
     /// Damages the copies of a set's first volume that have a role.
     Damage(Set, Role, Harm),
+    /// Has the sandboxes on a machine outlast their containers by this many seconds.
+    DelaySandboxes(NodeOrSet, u64),
     /// Leaves a machine's disk with less space than a copy of a volume needs.
     LimitSpace(NodeOrSet),
     /// Leaves a machine's disk with only the host's reserve.

@@ -5,6 +5,7 @@ use std::future::pending;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use anyhow::Result;
 use apimachinery::inject::Clock;
@@ -55,6 +56,10 @@ pub(crate) struct Machine {
     pub(crate) has_power: bool,
     pub(crate) agent: Option<Arc<Agent>>,
     pub(crate) pods: BTreeMap<Set, Writer>,
+    /// The UIDs of stopped pods whose sandboxes still have the volumes, until these times.
+    pub(crate) sandboxes: BTreeMap<Set, (String, Instant)>,
+    /// The time for which a sandbox outlasts its containers.
+    pub(crate) sandbox_delay: Duration,
     /// The time at which the pods are killed, unless the lease is renewed.
     pub(crate) fence: Option<Instant>,
     /// Whether the disk has ever failed. Only then is it probed, because each probe starts a thread.

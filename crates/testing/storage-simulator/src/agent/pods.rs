@@ -14,6 +14,7 @@ use plan_core::{Action, EventType};
 use serde_json::json;
 use storage_plan::placement::home;
 use storage_plan::restore::held_by;
+use tokio::time::Instant;
 use volumes::Findings;
 
 use super::Agent;
@@ -45,7 +46,7 @@ impl Agent {
         let wanted = pod.as_ref().filter(|pod| !is_terminating(&pod.metadata) && !is_terminal(pod));
         let wanted =
             wanted.filter(|_| !self.is_shutting_down.load(Ordering::Relaxed)).map(|pod| uid(&pod.metadata));
-        site.machine(self.name).pods.retain(|other, running| *other != set || wanted == Some(&*running.uid));
+        self.stop_unless(set, wanted);
         let Some(pod) = &pod else { return Ok(()) };
         if is_terminating(&pod.metadata) {
             return self.remove_pod(pod).await;
@@ -65,6 +66,17 @@ impl Agent {
             self.executor.patch_status(&object_ref(&**pod), &patch).await?;
         }
         Ok(())
+    }
+
+    /// Stops the set's pod, unless it has this UID.
+    fn stop_unless(&self, set: Set, wanted: Option<&str>) {
+        let mut machine = self.link.site.machine(self.name);
+        let running = machine.pods.get(&set).map(|running| running.uid.clone());
+        if let Some(uid) = running.filter(|uid| Some(&**uid) != wanted) {
+            machine.pods.remove(&set);
+            let until = Instant::now() + machine.sandbox_delay;
+            machine.sandboxes.insert(set, (uid, until));
+        }
     }
 
     fn start_pod(&self, set: Set, pod: &Pod) -> Result<()> {

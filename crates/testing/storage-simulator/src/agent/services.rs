@@ -33,7 +33,10 @@ impl Agent {
             services::VOLUME_PLACEMENT => placement::serve(&*self, &*self, stream).await?,
             services::VOLUME_COPIES => placement::serve_copies(&self.storage, stream).await?,
             services::REPLICA_CHECK => placement::serve_check(&self.storage, stream).await?,
-            services::REPLACE_VOLUME => node_storage::replace::serve(self.clone(), &*self, stream).await?,
+            services::REPLACE_VOLUME => {
+                self.link.site.sim.report().replace_steps += 1;
+                node_storage::replace::serve(self.clone(), &*self, stream).await?;
+            }
             services::FREEZE => {
                 let request = receive(&mut stream).await?;
                 node_storage::freeze::serve(self, &request, stream, std::future::pending()).await;
@@ -54,11 +57,13 @@ impl Agent {
         Ok(())
     }
 
-    /// Returns the name and the UID of the running pod that uses a PVC.
+    /// Returns the name and the UID of the pod that uses a PVC.
     fn user_of(&self, claim: &Key) -> Option<(String, String)> {
         let machine = self.link.site.machine(self.name);
-        let (set, pod) = machine.pods.iter().find(|(set, _)| set.claims().contains(&&*claim.name))?;
-        Some((set.pod(), pod.uid.clone()))
+        let sandboxes = machine.sandboxes.iter().filter(|(_, (_, until))| Instant::now() < *until);
+        let running = machine.pods.iter().map(|(set, pod)| (set, &pod.uid));
+        let mut users = running.chain(sandboxes.map(|(set, (uid, _))| (set, uid)));
+        users.find(|(set, _)| set.claims().contains(&&*claim.name)).map(|(set, uid)| (set.pod(), uid.clone()))
     }
 
     fn record(&self, volume: &str) -> Option<Value> {
@@ -176,5 +181,18 @@ impl NodeStorage for Agent {
     fn create_volume(&self, spec: Value, fill: Fill<'_>) -> Result<PathBuf, Error> {
         let spec: VolumeSpec = serde_json::from_value(spec).map_err(Error::node)?;
         self.volumes.populate::<anyhow::Error>(&spec, |path| Ok(fill(path, 0)?)).map_err(Error::node)
+    }
+
+    fn build_volume(
+        &self,
+        patch: remote::Patch,
+        bytes: u64,
+        build: remote::Build<'_>,
+    ) -> Result<bool, Error> {
+        let spec: VolumeSpec = serde_json::from_value(patch.spec).map_err(Error::node)?;
+        let related = patch.related.as_deref();
+        let built =
+            self.volumes.stage_packed(&spec, &patch.volume, related, bytes, |tree| anyhow::Ok(build(tree)?));
+        built.map_err(Error::node)
     }
 }

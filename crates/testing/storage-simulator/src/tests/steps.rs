@@ -59,6 +59,7 @@ sweeps! {
     patch: [Snapshot(Db), Settle, LimitSpace("b")], [], [RollBack(Db)];
     undo: [Snapshot(Db)], [RollBack(Db), Settle], [Undo(Db)];
     restore: [BackUp], [], [Restore(Db)];
+    patch_from_backup: [Snapshot(Db), Settle, BackUp, Settle, LimitSpace("b")], [], [Restore(Db)];
     drain: [], [], [Drain("db")];
     sync_and_promotion: [], [Write(2), Move(Db, "b"), Settle, Write(5)], [Write(30), PowerOff("b")];
     reverted_disk: [], [SaveDisk("b"), Write(35)], [RevertDisk("b"), Write(10)];

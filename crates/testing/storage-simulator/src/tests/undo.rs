@@ -1,4 +1,4 @@
-//! Undoes a rollback after its volume has moved.
+//! Rollbacks whose pods stop slowly, and undos after the volume has moved.
 
 use super::check;
 use crate::report::Report;
@@ -16,6 +16,17 @@ fn after_move(events: &[Event]) -> Report {
 fn cancel(step: u64) -> bool {
     let report = after_move(&[Write(1), Inject(Fault::LeaderCrash, step), Undo(Queue), CancelRestores]);
     report.lines.iter().any(|line| line.ends_with("data is staged on c"))
+}
+
+#[test]
+fn commit_waits_for_a_sandbox_and_is_refused_if_that_stays() {
+    let [at_once, awaited, refused] = [0, 1, 10].map(|seconds| {
+        let delay = DelaySandboxes("c", seconds);
+        let report = check(&[Deploy(Queue, "c"), Snapshot(Queue), Settle, delay, RollBack(Queue), Settle]);
+        assert!(report.ended.last().is_some_and(|(_, phase)| phase == "Completed"), "\n{report}");
+        report.replace_steps
+    });
+    assert!(awaited == at_once && refused > at_once, "{at_once}, {awaited}, {refused}");
 }
 
 #[test]
