@@ -118,7 +118,9 @@ fn volume_with_a_snapshot_is_patched_from_a_backup_and_the_undo_needs_neither() 
     let offsite = OffsiteStorage::new();
     let stead = Stead::start("restore-patch", &["busybox"]);
     stead.apply(&stateful_set("default", 1, "standard").to_string());
-    let write = "head -c 8000000 /dev/urandom >table; head -c 200000 /dev/urandom >small; ln small link";
+    // Larger files would need write tracking, which the host's disk may lack.
+    let write =
+        "for name in table small $(seq 30); do head -c 200000 /dev/urandom >$name; done; ln small link";
     in_pod(&stead, "db-0", &format!("cd /data; {write}; mkdir dir; ln -s ../row dir/row; echo old >row"));
     let content = || in_pod(&stead, "db-0", "cd /data; md5sum table small link dir/*; stat -c %h small");
     let inode = || in_pod(&stead, "db-0", "stat -c %i /data/table");
@@ -126,7 +128,7 @@ fn volume_with_a_snapshot_is_patched_from_a_backup_and_the_undo_needs_neither() 
     stead.run(&offsite.backup_command("create", "--init -n default"));
     in_pod(&stead, "db-0", "cd /data; echo new >row; rm link; echo more >>small; touch dir/new");
     stead.run("volume snapshot sts/db --name later");
-    in_pod(&stead, "db-0", "echo last | dd of=/data/table bs=1k seek=5000 conv=notrunc");
+    in_pod(&stead, "db-0", "echo last | dd of=/data/table bs=1k seek=50 conv=notrunc");
     let replaced = content();
     let before = inode();
 
