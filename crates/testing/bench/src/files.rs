@@ -69,13 +69,10 @@ pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) 
         measure_copies(&daemon, tree, runs, report)?;
         daemon.shut_down()?;
     }
-    for _ in 0..runs {
-        measure_transfers(paths, report).await?;
-    }
     Ok(())
 }
 
-async fn measure_transfers(paths: &BenchPaths, report: &mut Report) -> Result<()> {
+pub(crate) async fn measure_transfers(paths: &BenchPaths, report: &mut Report) -> Result<()> {
     eprintln!("{}", TRANSFERRED.label);
     let mut daemon = Daemon::prepare(paths, "files")?;
     daemon.start(&[]).await?;

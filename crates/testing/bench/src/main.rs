@@ -75,7 +75,7 @@ struct Args {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
-    /// backup, restore, commands, takeover, move, files, large, database and protected parts
+    /// backup, restore, commands, takeover, move, files, transfers, large, database and protected parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -144,6 +144,8 @@ enum Part {
     Move,
     /// Pauses for backups and snapshots of volumes with many files; needs 12 GB of disk
     Files,
+    /// `stead volume cp` and `stead restore --path` of 100,000 files, compared with a tar pipe
+    Transfers,
     /// Backups, snapshots and standby copies of databases that exceed stead's memory; needs 35 GB of disk
     Large,
     /// PostgreSQL in a pod, compared with the bare host
@@ -297,6 +299,11 @@ async fn measure_parts(
     }
     if args.is_selected(Part::Files) {
         files::measure(paths, runs.min(3), report).await?;
+    }
+    if args.is_selected(Part::Transfers) {
+        for _ in 0..runs.min(3) {
+            files::measure_transfers(paths, report).await?;
+        }
     }
     if args.is_selected(Part::Large) {
         large::measure(paths, &args.images, &args.large, runs.min(3), report).await?;
