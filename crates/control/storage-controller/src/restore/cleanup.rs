@@ -44,9 +44,7 @@ impl Job {
                     self.discard_unpacked(&target).await;
                 }
             }
-            if restore.status.replaced && restore.spec.branch.is_some() {
-                self.discard(&target, ReplaceStep::Purge).await;
-            } else if restore.status.replaced {
+            if restore.status.replaced {
                 self.trash_set_aside_source(&target).await;
             }
             targets.push(target);

@@ -69,15 +69,15 @@ impl Job {
     }
 
     /// Returns whether the replaced data needs no undo.
-    fn is_disposable(&self) -> bool {
-        false
+    fn is_for_branch(&self) -> bool {
+        self.restore.spec.branch.is_some()
     }
 
     /// Has the node execute a step. The outer error is the connection's, and the inner one the node's.
     pub(super) async fn request(&self, target: &Target, step: ReplaceStep) -> Result<Result<(), String>> {
         let mut stream = self.cx.nodes.open(&target.node, node_rpc::services::REPLACE_VOLUME).await?;
         let Target { volume, staged, .. } = target.clone();
-        let request = ReplaceRequest { volume, staged, step, is_disposable: self.is_disposable() };
+        let request = ReplaceRequest { volume, staged, step, is_disposable: self.is_for_branch() };
         send(&mut stream, &request).await?;
         Ok(receive(&mut stream).await?)
     }
@@ -156,7 +156,7 @@ impl Job {
                     blocking(move || read_spec(&reader, &name)).await?;
                 let staged = VolumeSpec { lineage, position, time: stored.or(time), ..target.staged.clone() };
                 // A rehearsal must read the repository, and not the snapshots of the original.
-                let related = self.is_disposable().then(|| volume.clone());
+                let related = self.is_for_branch().then(|| volume.clone());
                 let bases = Bases { volume: target.volume.clone(), related };
                 let contents = Arc::clone(contents);
                 let staging =
