@@ -11,7 +11,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use apimachinery::inject::Clock;
 use cli::data::Env;
-use cli::data::backup::{DirectRepository, Host, LocalInstance, OpenError, RepositoryArgs, RestoreArgs};
+use cli::data::backup::{
+    DirectRepository, Host, LocalInstance, OpenError, RepositoryArgs, RestoreArgs, missing_password,
+};
 use datadir::Instance;
 use restic_repo::settings::Settings;
 use restic_repo::{Repository, RepositoryLocation};
@@ -59,8 +61,14 @@ impl LocalHost {
         settings.extend(args.settings(text)?);
         let location = RepositoryLocation::with_settings(text, &settings, &self.runtime)?;
         location.on_outage(|message| eprintln!("warning: {message}"));
-        let password = args.password(text, &Instance::backup_password(data_dir))?;
-        Ok((Repository::open(&location, &password)?.own_only(OBJECTS_PATH), password))
+        let mut refusal = missing_password(text);
+        for password in args.passwords(&Instance::backup_password(data_dir))? {
+            match Repository::open(&location, &password) {
+                Err(error @ restic_repo::Error::Password { .. }) => refusal = error.into(),
+                opened => return Ok((opened?.own_only(OBJECTS_PATH), password)),
+            }
+        }
+        Err(refusal)
     }
 }
 

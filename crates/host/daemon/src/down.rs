@@ -169,23 +169,16 @@ fn describe_notify_error(error: &anyhow::Error, keeps_state: bool) -> String {
 
 /// Describes the files that a purge left in the data directory, and their purpose.
 fn describe_leftovers(dir: &Path, others: &[OsString]) -> String {
-    let password = Instance::backup_password(dir);
-    let unrelated = others.iter().map(|name| dir.join(name)).filter(|path| *path != password);
-    let unrelated: Vec<String> = unrelated.map(|path| path.display().to_string()).collect();
-    let has_password = unrelated.len() < others.len();
-    let password_note = format!("{}, which you need to read your backups", password.display());
-    match (has_password, unrelated.join(", ")) {
-        (true, unrelated) if unrelated.is_empty() => format!("Everything was removed except {password_note}"),
-        (true, unrelated) => {
-            format!(
-                "Everything was removed except {password_note}, and files that stead did not create: \
-                 {unrelated}"
-            )
-        }
-        (false, unrelated) => {
-            format!("Everything was removed except files that stead did not create: {unrelated}")
-        }
-    }
+    let paths = |is_password: bool| {
+        let names = others.iter().filter(|name| Instance::is_backup_password(name) == is_password);
+        Vec::from_iter(names.map(|name| dir.join(name).display().to_string())).join(", ")
+    };
+    let (passwords, unrelated) = (paths(true), paths(false));
+    let notes = [
+        (!passwords.is_empty()).then(|| format!("{passwords}, which you need to read your backups")),
+        (!unrelated.is_empty()).then(|| format!("files that stead did not create: {unrelated}")),
+    ];
+    format!("Everything was removed except {}", Vec::from_iter(notes.into_iter().flatten()).join(", and "))
 }
 
 fn plan_purge(instance: &Instance) -> Result<ChangePlan> {
@@ -273,8 +266,8 @@ mod tests {
             describe_leftovers(Path::new("/d"), &names.iter().map(OsString::from).collect::<Vec<_>>())
         };
         assert_eq!(
-            describe(&["backup-password"]),
-            "Everything was removed except /d/backup-password, which you need to read your backups"
+            describe(&["backup-password", "backup-password.2"]),
+            "Everything was removed except /d/backup-password, /d/backup-password.2, which you need to read your backups"
         );
         assert_eq!(
             describe(&["lost+found"]),

@@ -67,7 +67,7 @@ const FILES: &[&str] = &[
 const LOCK: &str = "lock";
 /// Marker file that exists during a restore. If it remains, the data directory is incomplete.
 const RESTORE_MARKER: &str = "restoring";
-/// The generated backup password. A purge keeps it, because the backups outlive the data directory.
+/// The prefix of the generated backup passwords. A purge keeps them, because the backups outlive the data directory.
 const BACKUP_PASSWORD: &str = "backup-password";
 /// The runtime directory, which a reboot clears.
 const RUN_DIR: &str = "/run/stead";
@@ -214,7 +214,12 @@ impl Instance {
         Ok(others)
     }
 
-    /// Returns the path of the generated backup password.
+    /// Returns whether a file of the data directory is a generated backup password.
+    pub fn is_backup_password(name: &std::ffi::OsStr) -> bool {
+        name.as_encoded_bytes().starts_with(BACKUP_PASSWORD.as_bytes())
+    }
+
+    /// Returns the path of the first generated backup password.
     pub fn backup_password(dir: &Path) -> PathBuf {
         dir.join(BACKUP_PASSWORD)
     }

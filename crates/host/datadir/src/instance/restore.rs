@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use nix::fcntl::Flock;
 
-use super::{BACKUP_PASSWORD, FILES, Instance, LOCK, RESTORE_MARKER, SUBDIRS};
+use super::{FILES, Instance, LOCK, RESTORE_MARKER, SUBDIRS};
 use crate::{data_disk, files};
 
 impl Instance {
@@ -50,8 +50,10 @@ impl Instance {
             Err(error) => Err(error),
         };
         let existing = existing.with_context(|| format!("cannot read {}", dir.display()))?;
-        let allowed = [BACKUP_PASSWORD, "lost+found", "certs.d", "seccomp"].map(OsString::from);
-        if let Some(other) = existing.iter().find(|name| !allowed.contains(name)) {
+        let allowed = ["lost+found", "certs.d", "seccomp"].map(OsString::from);
+        if let Some(other) =
+            existing.iter().find(|name| !allowed.contains(name) && !Self::is_backup_password(name))
+        {
             bail!(
                 "{} is not empty (it contains {other:?}), and a restore never overwrites data: specify \
                  another directory with --data-dir, or move this one away once stead and its pods are \

@@ -180,3 +180,27 @@ fn s3_outage_is_explained_and_recovery_resumes() {
         pods.map(|pod| new.join("volumes").join(stead.field(&format!("pvc/{pod}"), ".spec.volumeName")));
     assert_eq!(volumes.map(|dir| dir.exists()), [false, true]);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn each_repository_gets_a_new_password_and_opens_with_its_own() {
+    let stead = Stead::start("backup-passwords", &[]);
+    let storage = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|name| format!("'{}'", storage.path().join(name).display()));
+    let create = |repository: &str| {
+        let output = stead.run(&format!("backup create {repository} --init"));
+        let password = output.lines().find_map(|line| line.strip_prefix("    "));
+        password.unwrap_or_else(|| panic!("{output}")).to_owned()
+    };
+    stead.expect_failure("backup create /proc/unwritable --init");
+    let passwords = [create(&old), create(&new)];
+    assert_ne!(passwords[0], passwords[1]);
+    let saved = ["backup-password", "backup-password.2"].map(|name| stead.dir().join(name));
+    assert_eq!(saved.map(|file| fs::read_to_string(file).unwrap().trim().to_owned()), passwords);
+
+    stead.run("delete backuprepositories --all");
+    for repository in [&old, &new] {
+        stead.run(&format!("backup verify {repository}"));
+    }
+    assert_eq!([create(&old), create(&new)], passwords);
+}

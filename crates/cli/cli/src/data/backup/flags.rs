@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use apimachinery::quantity::Quantity;
 use apimachinery::schedule::{self, Schedule};
 use restic_location::settings::Settings;
 use storage_plan::backup::retention::Retention;
 
-use super::password::{self, Password};
+use super::password::Password;
 use super::storage::StorageArgs;
 
 /// The location and password of a backup repository.
@@ -41,16 +41,17 @@ impl RepositoryArgs {
         self.credentials.storage.settings(url)
     }
 
-    /// Returns the password that the user provided, or else the generated one in the file `saved`.
+    /// Returns the password that the user provided, or else the generated ones in the file `saved` and beside it.
     ///
     /// # Errors
     ///
-    /// Fails if there is none.
-    pub fn password(&self, url: &str, saved: &Path) -> Result<String> {
-        let password = Password::find(self.credentials.password_file.as_deref(), saved)?;
-        let password =
-            password.with_context(|| format!("{url} requires a password: {}", password::USAGE_HINT))?;
-        Ok(password.text().to_owned())
+    /// Fails if a file is unreadable.
+    pub fn passwords(&self, saved: &Path) -> Result<Vec<String>> {
+        let passwords = match Password::provided(self.credentials.password_file.as_deref())? {
+            Some(provided) => vec![provided],
+            None => Password::saved(saved)?,
+        };
+        Ok(passwords.iter().map(|password| password.text().to_owned()).collect())
     }
 }
 

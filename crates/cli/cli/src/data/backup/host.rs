@@ -26,7 +26,7 @@ pub trait Host {
 
 /// An instance of stead on this machine.
 pub struct LocalInstance {
-    /// The file for a generated password.
+    /// The file for the first generated password.
     pub password_file: PathBuf,
     /// The name of its node.
     pub node: Option<String>,

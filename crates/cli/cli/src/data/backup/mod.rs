@@ -22,6 +22,7 @@ pub use self::confirm::{PurposeFlags, describe as describe_purpose};
 pub use self::flags::RepositoryArgs;
 pub(crate) use self::flags::{CredentialArgs, RetentionArgs, parse_cron, parse_time_zone};
 pub use self::host::{DirectRepository, Host, LocalInstance, OpenError};
+pub use self::password::missing_password;
 pub use self::registration::absolute_url;
 pub use self::takeover::{compare_held_claims, restore_in_place};
 use super::Env;

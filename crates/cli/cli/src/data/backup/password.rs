@@ -3,15 +3,18 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 
-/// A hint on how to provide the password.
-pub(super) const USAGE_HINT: &str = "use --password-file FILE or set STEAD_BACKUP_PASSWORD";
 const ENV_VAR: &str = "STEAD_BACKUP_PASSWORD";
 /// Letters and digits that are unambiguous when copied from paper.
 const ALPHABET: &[u8] = b"abcdefghjkmnpqrstuvwxyz23456789";
 /// The number of hyphen-separated groups of four characters, for 118 bits in total.
 const GROUPS: usize = 6;
+
+/// Returns the error for a repository whose password was not provided.
+pub fn missing_password(url: &str) -> anyhow::Error {
+    anyhow!("{url} requires a password: use --password-file FILE or set {ENV_VAR}")
+}
 
 /// A password, and where it comes from.
 pub(super) struct Password {
@@ -31,20 +34,28 @@ impl Password {
         std::env::var(ENV_VAR).ok().map(|text| Self::from_user_input(&text, ENV_VAR)).transpose()
     }
 
-    /// Returns the password provided by the user, or else the previously generated one.
-    pub(super) fn find(file: Option<&Path>, saved_path: &Path) -> Result<Option<Self>> {
-        if let Some(provided) = Self::provided(file)? {
-            return Ok(Some(provided));
+    /// Returns the passwords that were generated on this machine. Their files' names begin with that of `first`.
+    pub(super) fn saved(first: &Path) -> Result<Vec<Self>> {
+        let (Some(dir), Some(prefix)) = (first.parent(), first.file_name()) else { return Ok(Vec::new()) };
+        let entries = match std::fs::read_dir(dir) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.with_context(|| format!("cannot read {}", dir.display()))?,
+        };
+        let mut passwords = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_name().as_encoded_bytes().starts_with(prefix.as_encoded_bytes()) {
+                let path = entry.path();
+                let text = std::fs::read_to_string(&path)
+                    .with_context(|| format!("cannot read {}", path.display()))?;
+                passwords.push(Self {
+                    text: text.trim().to_owned(),
+                    is_generated: true,
+                    saved_path: Some(path),
+                });
+            }
         }
-        match std::fs::read_to_string(saved_path) {
-            Ok(text) => Ok(Some(Self {
-                text: text.trim().to_owned(),
-                is_generated: true,
-                saved_path: Some(saved_path.to_owned()),
-            })),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error).with_context(|| format!("cannot read {}", saved_path.display())),
-        }
+        Ok(passwords)
     }
 
     fn from_user_input(text: &str, source: &str) -> Result<Self> {
@@ -55,20 +66,26 @@ impl Password {
         Ok(Self { text: text.to_owned(), is_generated: false, saved_path: None })
     }
 
-    /// Generates a password, and saves it if a file is given.
-    pub(super) fn generate(file: Option<&Path>) -> Result<Self> {
+    /// Generates a password. With `first`, saves it in that file, or else in a new one with a number appended.
+    pub(super) fn generate(first: Option<&Path>) -> Result<Self> {
         let letter = |_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]);
         let groups: Vec<String> = (0..GROUPS).map(|_| (0..4).map(letter).collect()).collect();
         let text = groups.join("-");
-        let Some(path) = file.map(Path::to_owned) else {
-            return Ok(Self { text, is_generated: true, saved_path: None });
-        };
-        if path.exists() {
-            bail!("{} already holds the password of other backups", path.display());
+        let saved_path = first.and_then(|first| {
+            let numbered = (2..u16::MAX).map(|number| first.with_extension(number.to_string()));
+            std::iter::once(first.to_owned()).chain(numbered).find(|path| !path.exists())
+        });
+        if let Some(path) = &saved_path {
+            atomic_file::write(path, format!("{text}\n").as_bytes(), 0o600)
+                .with_context(|| format!("cannot write {}", path.display()))?;
         }
-        atomic_file::write(&path, format!("{text}\n").as_bytes(), 0o600)
-            .with_context(|| format!("cannot write {}", path.display()))?;
-        Ok(Self { text, is_generated: true, saved_path: Some(path) })
+        Ok(Self { text, is_generated: true, saved_path })
+    }
+
+    /// Deletes the file of a password that no repository uses.
+    pub(super) fn discard(&self) -> Result<()> {
+        let Some(path) = &self.saved_path else { return Ok(()) };
+        std::fs::remove_file(path).with_context(|| format!("cannot delete {}", path.display()))
     }
 
     /// Returns whether [`Self::notice`] contains the password.
@@ -105,25 +122,38 @@ impl Password {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
-    fn generated_password_is_saved_and_shown() {
+    fn each_generated_password_is_new_and_has_its_own_file() {
         let dir = tempfile::tempdir().unwrap();
-        let saved = dir.path().join("saved");
-        assert!(Password::find(None, &saved).unwrap().is_none());
-        let generated = Password::generate(Some(&saved)).unwrap();
-        assert_eq!(generated.text().len(), 29, "{}", generated.text());
-        assert!(generated.notice("/mnt/b").contains(generated.text()));
-        assert_eq!(Password::find(None, &saved).unwrap().unwrap().text(), generated.text());
-        assert!(Password::generate(Some(&saved)).is_err(), "a password is never replaced");
-        // A provided password takes precedence. The trailing newline that editors add is stripped.
-        let file = dir.path().join("mine");
+        let first = dir.path().join("saved");
+        std::fs::write(dir.path().join("other"), "other").unwrap();
+        let saved =
+            || BTreeSet::from_iter(Password::saved(&first).unwrap().into_iter().map(|each| each.text));
+        assert_eq!(saved(), BTreeSet::new());
+        let [one, two] = [(); 2].map(|()| Password::generate(Some(&first)).unwrap());
+        assert_eq!(one.text().len(), 29, "{}", one.text());
+        assert_ne!(one.text(), two.text());
+        let notice = two.notice("/mnt/b");
+        assert!(notice.contains(two.text()) && notice.contains("/saved.2."), "{notice}");
+        assert_eq!(saved(), BTreeSet::from([one.text.clone(), two.text.clone()]));
+        one.discard().unwrap();
+        assert_eq!(saved(), BTreeSet::from([two.text]));
+    }
+
+    #[test]
+    fn provided_password_has_no_line_ending_and_is_not_shown() {
+        let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "correct horse\n").unwrap();
-        let provided = Password::find(Some(&file), &saved).unwrap().unwrap();
+        let provided = Password::provided(Some(file.path())).unwrap().unwrap();
         assert_eq!(provided.text(), "correct horse");
         assert!(!provided.notice("/mnt/b").contains("horse"));
         std::fs::write(&file, "\n").unwrap();
-        assert!(Password::find(Some(&file), &saved).err().unwrap().to_string().ends_with("backups need one"));
+        assert!(
+            Password::provided(Some(file.path())).err().unwrap().to_string().ends_with("backups need one")
+        );
     }
 }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use storage_plan::backup::{API_VERSION, BackupRepository, PASSWORD_KEY, RepositoryError, SYSTEM_NAMESPACE};
 use storage_plan::operation::Reason;
 
-use super::password::{self, Password};
+use super::password::{Password, missing_password};
 use super::{Env, Host, OpenError, RepositoryArgs};
 use crate::data::operations::path_of;
 use crate::session::Session;
@@ -95,10 +95,13 @@ impl Session {
         let mut data = args.credentials.storage.settings(url)?;
         let local = env.host.map(Host::instance).transpose()?.flatten();
         let saved_file = local.as_ref().map(|instance| instance.password_file.as_path());
-        let known = match saved_file {
-            Some(saved) => Password::find(args.credentials.password_file.as_deref(), saved)?,
-            None => Password::provided(args.credentials.password_file.as_deref())?,
-        };
+        let storage = data.clone();
+        let open = |password: &Password| env.host.map(|host| try_password(host, url, &storage, password));
+        let mut known = Password::provided(args.credentials.password_file.as_deref())?;
+        // A new repository gets a new password, because an old one may have leaked.
+        if let (None, Some(first)) = (&known, saved_file) {
+            known = Password::saved(first)?.into_iter().find(|saved| matches!(open(saved), Some(Ok(()))));
+        }
         if init && known.as_ref().is_none_or(Password::is_generated) {
             self.restrict_stdout()?;
         }
@@ -129,8 +132,11 @@ impl Session {
         if !status.reason.is_empty() {
             self.delete(&created).await?;
             self.delete(&secret).await?;
+            if is_generated && matches!(open(&password), Some(Err(error)) if !error.is_outage) {
+                password.discard()?;
+            }
             if is_generated && status.reason == Reason::WrongPassword.as_str() {
-                bail!("{url} requires a password: {}", password::USAGE_HINT);
+                return Err(missing_password(url));
             }
             bail!("{}", status.message);
         }
@@ -205,12 +211,7 @@ impl Session {
             }
             return Ok(());
         };
-        let open = |credentials: &Settings| {
-            let mut credentials = credentials.clone();
-            // The operation itself waits for the end of an outage.
-            credentials.insert(RETRY_SECONDS.to_owned(), "2".to_owned());
-            host.check_credentials(url, &credentials)
-        };
+        let open = |credentials: &Settings| check_briefly(host, url, credentials.clone());
         let is_preferred = !settings::is_temporary(&given)
             && (!args.credentials.storage.is_empty()
                 || settings::is_temporary(&saved) && settings::has_credentials(&given));
@@ -254,6 +255,23 @@ impl Session {
         }
         Ok(())
     }
+}
+
+fn try_password(
+    host: &dyn Host,
+    url: &str,
+    storage: &Settings,
+    password: &Password,
+) -> Result<(), OpenError> {
+    let mut settings = storage.clone();
+    settings.insert(PASSWORD_KEY.to_owned(), password.text().to_owned());
+    check_briefly(host, url, settings)
+}
+
+/// Opens a repository without waiting for the end of an outage, which the operation itself does.
+fn check_briefly(host: &dyn Host, url: &str, mut settings: Settings) -> Result<(), OpenError> {
+    settings.insert(RETRY_SECONDS.to_owned(), "2".to_owned());
+    host.check_credentials(url, &settings)
 }
 
 fn saved_settings(repository: &BackupRepository, secret: &Secret) -> Settings {
