@@ -20,7 +20,7 @@ impl Job {
     pub(super) async fn check_imports(&self, source: &Source) -> Result<Vec<String>> {
         let used = BTreeSet::from_iter(source.objects.iter().filter_map(adapt::pod_spec).flat_map(images_of));
         // A branch can use the imports of its source.
-        if !self.restore.is_copy() || self.restore.spec.branch.is_some() || used.is_empty() {
+        if !self.restore.is_copy() || self.restore.is_disposable() || used.is_empty() {
             return Ok(Vec::new());
         }
         let refs = self.read_refs().await?;
@@ -41,13 +41,8 @@ impl Job {
                 continue;
             }
             if !exists(&key) {
-                let image = image.to_owned();
-                let namespace = self.namespace.clone();
-                let rejection = match self.restore.spec.rehearsal {
-                    Some(_) => Rejection::RehearsalLacksImage(image),
-                    None => Rejection::CopyLacksImage { image, namespace },
-                };
-                return Err(rejection.into());
+                let (image, namespace) = (image.to_owned(), self.namespace.clone());
+                return Err(Rejection::CopyLacksImage { image, namespace }.into());
             }
             warnings
                 .push(format!("the copy runs the import of {image} for all namespaces, not the original's"));

@@ -215,7 +215,12 @@ pub fn namespace(world: &World, restore: &Restore, saved: &Value) -> Value {
     }
     let is_branch =
         labels.remove(stead_api::branch::LABEL).is_some() || saved.label(stead_api::branch::LABEL).is_some();
-    let annotations = if restore.is_copy() || is_branch { None } else { saved.meta_map("annotations") };
+    let annotations = if restore.spec.rehearsal.is_some() {
+        let scope = plan_core::image_sharing::scopes(world, restore.source_namespace()).into_iter().next();
+        json!(scope.map(|scope| json!({stead_api::branch::IMAGE_SCOPE: scope})))
+    } else {
+        json!(saved.meta_map("annotations").filter(|_| !restore.is_copy() && !is_branch))
+    };
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": restore.target_namespace(), "labels": labels,
         "annotations": annotations,
         "managedFields": saved["metadata"]["managedFields"]}})

@@ -60,11 +60,6 @@ pub enum Rejection {
     )]
     CopyLacksImage { image: String, namespace: String },
     #[error(
-        "image {0} is imported only for the original's namespace, so a rehearsal cannot run it: have an \
-         administrator run `stead image import {0}` for all namespaces, or use --to-namespace"
-    )]
-    RehearsalLacksImage(String),
-    #[error(
         "groupsnapshot/{0} does not exist or is not complete: `stead get groupsnapshots` lists the snapshots"
     )]
     GroupSnapshotMissing(String),

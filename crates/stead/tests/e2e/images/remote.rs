@@ -224,12 +224,9 @@ fn nightly_copies_and_commands_on_a_node_respect_the_import_of_a_namespace() {
     a.run(&offsite.backup_command("create", "--init"));
     let [copy, rehearse] = ["--only sts/db --to-namespace copy --yes", "--rehearse sts/db"]
         .map(|flags| offsite.backup_command("restore", &format!("-n shop {flags}")));
-    for (command, advice) in
-        [(&copy, "`stead image import app -n copy`"), (&rehearse, "`stead image import app`")]
-    {
-        let error = a.expect_failure(command);
-        assert!(error.contains(advice), "{error}");
-    }
+    a.run(&rehearse);
+    let error = a.expect_failure(&copy);
+    assert!(error.contains("`stead image import app -n copy`"), "{error}");
     a.run("create namespace copy");
     admin.run("stead image import built:1 --name app -n copy").unwrap();
     a.run(&copy);
@@ -238,7 +235,6 @@ fn nightly_copies_and_commands_on_a_node_respect_the_import_of_a_namespace() {
     let (shared, own) = (build("shared"), build("own"));
     let output = a.try_run(&format!("image import '{}' --name app", shared.path().display()));
     assert!(String::from_utf8_lossy(&output.stderr).contains("shop keeps its own import"), "{output:?}");
-    a.run(&rehearse);
     a.run(&format!("image import '{}' --name app -n shop", own.path().display()));
     assert_eq!(version_of_new(&a, "shop/own", "a"), "own");
     a.run("image rm app -n shop");
