@@ -179,7 +179,7 @@ kind: ConfigMap
 metadata:
   name: mariadb-scripts
   labels:
-    stead.dev/checksum: sha-967b0dd7c6d6
+    stead.dev/checksum: sha-1110291e6e6d
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
@@ -391,7 +391,8 @@ data:
       echo 'this member lags by more than 5s: it is sending a copy, or a client holds a global lock or has set wsrep_desync'
       exit 1
     fi
-    if [[ $status == read_only?OFF* ]]; then writes Accepted; else writes Refused 'read_only is set'; fi
+    read -r refusal 2> /dev/null < /tmp/refused-user
+    if [[ $status == read_only?OFF* ]]; then writes Accepted "${refusal-}"; else writes Refused 'read_only is set'; fi
   route.sh: |
     #!/bin/bash
     # Usage: route.sh watch|hand-over
@@ -468,7 +469,7 @@ data:
     declare -A secret
     declare -a users
     declare applied
-    reconciled_users='' attempted_users='' next_users_attempt=0
+    reconciled_users='' attempted_users='' next_users_attempt=0 counted_users=0 refusal=''
 
     # Usage: recorded COLUMNS CONDITION. The table is created with the first user.
     recorded() {
@@ -510,6 +511,7 @@ data:
       obstacle=$(find_obstacle "$1" "$access" "$database") || return
       if [ "$obstacle" ]; then
         [ "$attempted_users" = "$applied" ] || echo "cannot apply $1: $obstacle"
+        refusal=${refusal:-"cannot apply the user $1: $obstacle"}
         return 1
       fi
       [ "$access" = read ] || privileges=ALL
@@ -547,13 +549,24 @@ data:
 
     apply_users() {
       local user access result=0
+      refusal=''
       lock_removed_users || result=1
       for access in write read; do  # A reader needs the database that a writer creates
         for user in "${users[@]}"; do
           [[ ${secret[user.$user.access]-} != "$access "* ]] || add_user "$user" || result=1
         done
       done
+      echo "$refusal" > /tmp/refused-user  # The readiness probe adds this to its report on writes
       return $result
+    }
+
+    # Each user can have max_user_connections, so the server needs that many more to keep its reserve for replication
+    make_room() {
+      local added=$((${#users[@]} - counted_users))
+      [ $added != 0 ] || return 0
+      sql "SET GLOBAL max_connections = CAST(@@max_connections AS SIGNED)
+        + $added * CAST(@@GLOBAL.max_user_connections AS SIGNED)" || return
+      counted_users=${#users[@]}
     }
 
     # Always succeeds: a user that cannot be applied is retried, and does not keep the server from serving the others.
@@ -563,6 +576,7 @@ data:
       [ "$applied" = "$state" ] || state="following $state"
       [ "$reconciled_users" != "$state" ] || return 0
       [ "$attempted_users" != "$state" ] || ((SECONDS >= next_users_attempt)) || return 0
+      make_room || result=1
       [ "$applied" != "$state" ] || apply_users || result=1
       end_removed_sessions || result=1
       attempted_users=$state next_users_attempt=$((SECONDS + 5)) reconciled_users=''
@@ -903,6 +917,7 @@ data:
       record opening "$opening"
       retire_source
       must_reopen=false
+      seal_source || progress "$origin may still run its events and accept writes from root@localhost, so stop it"
       record stage opened
     }
 
@@ -1811,6 +1826,9 @@ data:
         allow_changes
         source_sql "$(remember 'SET GLOBAL event_scheduler = ON') SET GLOBAL event_scheduler = OFF"
       fi
+      # A repeated switch must find the events that seal_source has disabled. Without the scheduler, they do not run.
+      source_sql "SELECT CONCAT(statement, ';') FROM stead_import.reopen WHERE statement LIKE 'UPDATE mysql.event %'" |
+        source_sql
       # Until its session ends, an administrator can create or unlock accounts
       while end_sessions; accounts=$(list_open_accounts); [ "$accounts" ]; do
         allow_changes
@@ -1831,6 +1849,21 @@ data:
       source_sql "$update; FLUSH LOCAL ENGINE LOGS"
       load_source_stage
       [ "$source_stage" = handed-over ] || refuse "another command has reopened $origin meanwhile: run this one again"
+    }
+
+    # Without SET PERSIST, a restart of the retired source would run its events, and root@localhost could always write.
+    # ALTER EVENT would change their definer and their collation. A lock would fail the probes that log in as root.
+    seal_source() {
+      local set_status='UPDATE mysql.event SET created = created, status ='
+      ! can_persist || return 0
+      source_sql "INSERT INTO stead_import.reopen (statement)
+          SELECT CONCAT('$set_status ''ENABLED'' WHERE db = ', QUOTE(db), ' AND name = ', QUOTE(name))
+          FROM mysql.event WHERE status = 'ENABLED';
+        $set_status 'DISABLED' WHERE status = 'ENABLED'" || return
+      source_sql "SELECT 'REVOKE ALL PRIVILEGES, GRANT OPTION FROM root@localhost;
+          GRANT SELECT, SHOW VIEW, SHOW DATABASES, LOCK TABLES, PROCESS, SHUTDOWN ON *.* TO root@localhost;'
+        FROM mysql.user WHERE user = 'root' AND host = 'localhost' AND insert_priv = 'Y'" | source_sql || return
+      end_sessions
     }
 
     reopen_source() {
@@ -1934,14 +1967,14 @@ kind: StatefulSet
 metadata:
   name: mariadb
   labels:
-    stead.dev/checksum: sha-654b8b79f49c
+    stead.dev/checksum: sha-18da969661d9
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=majority,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "8"
+    stead.dev/template-revision: "9"
     stead.dev/connect: |
       secret: mariadb-credentials
       tlsSecret: mariadb-tls
@@ -1974,7 +2007,7 @@ spec:
         app.kubernetes.io/instance: mariadb
         app.kubernetes.io/component: database
       annotations:
-        mariadb/scripts: "8"  # Running scripts load a fix only after a restart
+        mariadb/scripts: "9"  # Running scripts load a fix only after a restart
     spec:
       serviceAccountName: mariadb
       terminationGracePeriodSeconds: 120

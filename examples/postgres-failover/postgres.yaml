@@ -1079,7 +1079,7 @@ kind: ConfigMap
 metadata:
   name: postgres-scripts
   labels:
-    stead.dev/checksum: sha-460cb22be14c
+    stead.dev/checksum: sha-8b0709e15191
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -1126,6 +1126,7 @@ data:
         ssl_key_file: /tls/tls.key
         ssl_ca_file: /tls/ca.crt
       pg_hba:
+      - include_if_exists /tmp/held-users.conf  # See held_users.py
       - local    all          all              trust
       - local    replication  all              trust
       - hostssl  replication  replicator  all  cert map=members
@@ -1429,12 +1430,14 @@ data:
 
     import accounts
     import credentials
+    import held_users
     import import_monitor
     import probes
     import readiness
     import slots
     from cluster import FAILURES, POD, Json, Record, api, column, log, members, replicas, session, voters
     from limits import Limits
+    from owners import Owners
     from repair import Monitor
     from settings import parameters
     from versions import DATA
@@ -1510,7 +1513,7 @@ data:
             self.secret: Path | None = None
             self.next_check: float = 0
             self.limits, self.replica = Limits(), readiness.Replica()
-            self.accounts = accounts.Reconciler()
+            self.accounts, self.owners = accounts.Reconciler(), Owners()
 
         def step(self, cursor: Any) -> None:
             if (certificate := mounted("/tls")) != self.certificate:
@@ -1527,15 +1530,24 @@ data:
                 return
             if lead(bool(column(cursor, slots.FAILOVER)), len(column(cursor, STREAMING))):
                 self.limits.step(cursor, is_replica=False)
-                if secret != self.secret:
-                    apply_secret(cursor, secret)
-                    self.secret = secret
-                self.accounts.lead(cursor, secret)
+                self.apply_logins(cursor, secret)
                 readiness.report(None)
                 slots.renew_lost(cursor)
 
+        def apply_logins(self, cursor: Any, secret: Path) -> None:
+            self.owners.revert(cursor)
+            if has_changed := secret != self.secret:
+                self.owners = Owners()  # A failure from here on must not revert the Secret's new passwords
+                apply_secret(cursor, secret)
+            has_added = self.accounts.lead(cursor, secret)
+            if has_added or (has_changed and self.accounts.accounts):
+                self.owners.record(cursor)
+            self.secret = secret
+            if self.accounts.secret:
+                held_users.release(cursor, secret)
+
         def follow(self, cursor: Any, is_due: bool) -> None:
-            self.secret = None
+            self.secret, self.owners = None, Owners()
             # The status is `streaming` even while the receiver connects
             receiver = column(cursor, "select status from pg_stat_wal_receiver where sender_host is not null")
             if not (is_streaming := receiver == ["streaming"]):
@@ -1544,6 +1556,8 @@ data:
                 self.accounts.follow(cursor, mounted("/credentials"))
                 self.limits.step(cursor, is_replica=True)
                 self.replica.step(cursor, is_streaming)
+                if readiness.JOINED.exists():
+                    held_users.release(cursor, mounted("/credentials"))
                 if is_streaming:
                     slots.drop_leftovers(cursor)
 
@@ -1584,6 +1598,7 @@ data:
 
     import psycopg2
 
+    from accounts import refusal
     from cluster import FAILURES, POD
     from versions import DATA
 
@@ -1616,7 +1631,9 @@ data:
         if is_replica:
             return ("NoPrimary the election waits for the servers that may have newer commits; to give those commits up, "
                     f"run in this pod: patronictl failover --force --candidate {POD}")
-        return "MembersMissing commits wait for a replica" if needs_replica and not has_replica else "Accepted"
+        if needs_replica and not has_replica:
+            return "MembersMissing commits wait for a replica"
+        return f"Accepted {refusal()}".rstrip()
 
 
     def ready() -> str:
@@ -1795,8 +1812,10 @@ data:
   prepare.py: |
     """Prepares the volume and the configuration for Patroni."""
     import time
+    from pathlib import Path
 
     import first_start
+    import held_users
     import repair
     import settings
     import versions
@@ -1804,6 +1823,7 @@ data:
 
 
     def main() -> None:
+        held_users.hold(Path("/credentials"))
         versions.main()
         if settings.BOOTSTRAP.exists():
             first_start.main()
@@ -2165,13 +2185,14 @@ data:
     import credentials
     import grants
     from cluster import column, log
-    from grants import OTHERS, run
+    from grants import OTHERS, WRITERS, run
 
     MARK = "login from stead new: "
     COMMENT = "coalesce(shobj_description(pg_roles.oid, 'pg_authid'), '')"
     IS_ACCOUNT = f"starts_with({COMMENT}, '{MARK}')"
     # In seconds. The grants are renewed because tables can get a new owner
     RETRY_DELAY, GRANT_INTERVAL = 5, 60
+    REFUSAL = Path("/tmp/refused-user")  # The probe adds this text to its report on writes
 
 
     @dataclass(frozen=True)
@@ -2237,14 +2258,29 @@ data:
             run(cursor, "revoke connect on database {0} from public" + handover, database, OTHERS)
 
 
+    def update_writers(cursor: Any) -> None:
+        """Keeps all roles in the group WRITERS, except for the read-only users and the roles that they are members of."""
+        if comment_of(cursor, WRITERS) is None:
+            run(cursor, "create role {}", WRITERS)
+        cursor.execute(f"""
+            with readers as (select oid from pg_roles where not rolsuper and starts_with({COMMENT}, '{MARK}read ')),
+            roles as (
+              select rolname, not exists (select from readers where pg_has_role(readers.oid, r.oid, 'member')) as belongs,
+                exists (select from pg_auth_members where member = r.oid and roleid = '{WRITERS}'::regrole) as is_member
+              from pg_roles r where not rolsuper and rolname !~ '^pg_' and rolname not in ('{WRITERS}', '{OTHERS}'))
+            select rolname, belongs from roles where belongs <> is_member""")
+        for role, belongs in list(cursor):
+            run(cursor, "grant {} to {} with inherit true, set false" if belongs else "revoke {} from {}", WRITERS, role)
+
+
     def can_act_as(cursor: Any, owner: str) -> bool:
         """Returns whether a role comes from the Secret, and has no power beyond one database."""
         return bool(column(
             cursor, f"select 1 from pg_roles where rolname = %s and ({IS_ACCOUNT} or {COMMENT} = %s) "
             "and not (rolsuper or rolcreaterole or rolreplication) "
             "and (select count(*) from pg_database where datdba = pg_roles.oid) = 1 "
-            "and not exists (select from pg_auth_members where member = pg_roles.oid and roleid::regrole::text <> %s)",
-            owner, credentials.MARK, OTHERS))
+            "and not exists (select from pg_auth_members where member = pg_roles.oid and roleid::regrole::text not in %s)",
+            owner, credentials.MARK, (OTHERS, WRITERS)))
 
 
     def add(cursor: Any, account: Account) -> None:
@@ -2257,6 +2293,8 @@ data:
         if not (owner := owner_of(cursor, database)):
             run(cursor, "create database {} owner {}", database, owner := user)
         isolate(cursor)
+        if account.access == "read" or comment_of(cursor, WRITERS) is not None:
+            update_writers(cursor)
         run(cursor, "grant connect on database {} to {}", database, user)
         if account.access == "read":
             run(cursor, "alter role {} set default_transaction_read_only = on", user)
@@ -2264,6 +2302,9 @@ data:
             # Its tables then belong to the owner. Inheriting would also let it connect to the owner's other databases
             run(cursor, "grant {0} to {1} with inherit false; alter role {1} in database {2} set role {0}",
                 owner, user, database)
+        elif owner != user:
+            # No privilege covers later large objects, or permits deleting one
+            run(cursor, "alter role {} in database {} set lo_compat_privileges = on", user, database)
         renew_grants(cursor, account)
         password = encrypt_password(account.password, user, cursor, "scram-sha-256")
         run(cursor, "alter role {} login password {hash}", user, hash=password)
@@ -2291,6 +2332,10 @@ data:
                        f"where not rolcanlogin and {IS_ACCOUNT}")
 
 
+    def refusal() -> str:
+        return REFUSAL.read_text() if REFUSAL.exists() else ""
+
+
     class Reconciler:
         """A user that cannot be applied is retried, and delays neither the other users nor the server."""
 
@@ -2299,30 +2344,46 @@ data:
             self.accounts: list[Account] = []
             self.pending: list[Account] = []
             self.reported: dict[str, str] = {}
+            self.has_writers = False
             self.next_retry: float = 0
             self.next_grants: float = 0
 
-        def lead(self, cursor: Any, secret: Path) -> None:
+        def lead(self, cursor: Any, secret: Path) -> bool:
+            """Returns whether it has applied a user."""
             if secret != self.secret:
                 accounts = read(secret)
                 # An update of the volume deletes the directory, and its users would count as removed
                 if (secret.parent / "..data").resolve() != secret:
-                    return
+                    return False
                 lock_removed(cursor, accounts)
                 self.secret, self.accounts, self.pending, self.next_retry = secret, accounts, accounts, 0
                 self.reported = {}
+                # The group outlasts the last read-only user
+                self.has_writers = any(one.access == "read" for one in accounts) or comment_of(cursor, WRITERS) is not None
             if any(secret.glob("user.*")):
                 end_sessions(cursor)
+            count = len(self.pending)
             if self.pending and time.monotonic() >= self.next_retry:
                 self.pending = [one for one in self.pending if not self.attempt(one.user, partial(add, cursor, one))]
                 self.next_retry = time.monotonic() + RETRY_DELAY
+            self.report_refusal()
             applied = [account for account in self.accounts if account not in self.pending]
             if applied:
                 self.attempt("the isolation of the databases", partial(isolate, cursor))
+            if self.has_writers:
+                self.attempt(f"the group {WRITERS}", partial(update_writers, cursor))
             if time.monotonic() >= self.next_grants:
                 self.next_grants = time.monotonic() + GRANT_INTERVAL
                 for account in applied:
                     self.attempt(account.user, partial(renew_grants, cursor, account))
+            return len(self.pending) < count
+
+        def report_refusal(self) -> None:
+            user = self.pending[0].user if self.pending else None
+            text = f"cannot apply the user {user}: {self.reported[user]}" if user else ""
+            if text != refusal():
+                REFUSAL.with_suffix(".new").write_text(text)
+                REFUSAL.with_suffix(".new").rename(REFUSAL)
 
         def follow(self, cursor: Any, secret: Path) -> None:
             self.secret = None
@@ -2440,6 +2501,7 @@ data:
     Each owner's tables are granted once, so a privilege that the administrator revokes stays revoked. The role
     pg_read_all_data would be simpler, but it can also read the hashes of all passwords.
     """
+    import time
     from contextlib import closing
     from typing import Any
 
@@ -2450,6 +2512,8 @@ data:
 
     # The group with the rights that PUBLIC had before there were further users
     OTHERS = "stead_public"
+    # The group with the rights of PUBLIC that would let a read-only user write
+    WRITERS = "stead_writers"
     PRIVILEGES = {
         "read": {"schema": "usage", "table": "select", "sequence": "select"},
         "write": {"schema": "usage, create", "table": "select, insert, update, delete, truncate, references",
@@ -2472,9 +2536,20 @@ data:
         from pg_class join schemas on schemas.oid = relnamespace
         where relkind in ('r', 'p', 'v', 'm', 'f', 'S') and not exists (
           select from pg_depend where classid = 'pg_class'::regclass and objid = pg_class.oid and deptype = 'e')"""
+    WRITING_FUNCTIONS = """
+        select oid::regprocedure::text from pg_proc
+        where (prosecdef or pronamespace = 'pg_catalog'::regnamespace
+          and proname in ('lo_creat', 'lo_create', 'lo_from_bytea'))
+          and has_function_privilege('public', oid, 'execute')"""
+    # Each grant holds a lock until its commit. The next renewal continues after this many seconds
+    LARGE_OBJECT_BATCH, LARGE_OBJECT_TIMEOUT = 500, 5
+    UNREADABLE_LARGE_OBJECTS = f"""
+        select oid from pg_largeobject_metadata
+        where oid > %s and not coalesce(lomacl @> makeaclitem(quote_ident(%s)::regrole, lomowner, 'select', false), false)
+        order by oid limit {LARGE_OBJECT_BATCH}"""
 
 
-    def run(cursor: Any, statement: str, *names: str, **texts: str) -> None:
+    def run(cursor: Any, statement: str, *names: str, **texts: str | None) -> None:
         """Quotes the names and texts into the statement. Several statements are one transaction."""
         literals = {key: Literal(text) for key, text in texts.items()}
         cursor.execute(SQL(statement).format(*map(Identifier, names), **literals))
@@ -2495,6 +2570,24 @@ data:
                                              "where has_schema_privilege('public', oid, 'create')"):
                     run(cursor, "revoke create on schema {0} from public; grant create on schema {0} to {1}",
                         schema, OTHERS)
+            if access == "read":
+                server.autocommit = True
+                withhold_functions(cursor)
+                grant_large_objects(cursor, user)
+
+
+    def withhold_functions(cursor: Any) -> None:
+        """Moves the functions that write regardless of the caller's privileges from PUBLIC to WRITERS."""
+        for function in column(cursor, WRITING_FUNCTIONS):
+            cursor.execute(f"revoke execute on routine {function} from public; "
+                           f"grant execute on routine {function} to {WRITERS}")
+
+
+    def grant_large_objects(cursor: Any, user: str) -> None:
+        """Default privileges do not cover these."""
+        deadline, found = time.monotonic() + LARGE_OBJECT_TIMEOUT, [0]
+        while time.monotonic() < deadline and (found := column(cursor, UNREADABLE_LARGE_OBJECTS, found[-1], user)):
+            run(cursor, f"grant select on large object {', '.join(map(str, found))} to {{}}", user)
 
 
     def grant_objects(cursor: Any, user: str, privileges: dict[str, str], writers: list[str]) -> None:
@@ -2510,6 +2603,70 @@ data:
         for kind, name, owner, is_untouched in objects:
             if owner in new_owners or (is_untouched and owner != user):
                 cursor.execute(SQL(f"grant {privileges[kind]} on {kind} {name} to ") + Identifier(user))
+  held_users.py: |
+    """Rejects the further users from the start of a server until it has applied the Secret.
+
+    Restored data has the users and the passwords of an earlier time.
+    """
+    import re
+    from pathlib import Path
+    from typing import Any
+
+    from accounts import IS_ACCOUNT
+    from cluster import column
+
+    RULES = Path("/tmp/held-users.conf")  # pg_hba.conf starts with these
+    NAME = re.compile(r"(?!(postgres|replicator|rewinder)$)[-_a-z0-9]+")
+
+
+    def users(secret: Path) -> dict[str, bool]:
+        """Returns whether each user of the Secret has a password, and so has not been removed."""
+        files = {file.stem.removeprefix("user."): file for file in secret.glob("user.*.password")}
+        return {user: bool(file.read_text().rstrip("\n")) for user, file in files.items() if NAME.fullmatch(user)}
+
+
+    def hold(secret: Path) -> None:
+        """The pooler connects through the socket."""
+        rules = (f'local all "{user}" reject\nhost all "{user}" all reject\n' for user in sorted(users(secret)))
+        RULES.write_text("".join(rules))
+
+
+    def release(cursor: Any, secret: Path) -> None:
+        """Does nothing while a removed user can log in, as on a replica that has not received the primary's change."""
+        if not (RULES.exists() and RULES.stat().st_size):
+            return
+        removed = [user for user, has_password in users(secret).items() if not has_password]
+        if not column(cursor, f"select 1 from pg_roles where rolname = any(%s) and rolcanlogin and {IS_ACCOUNT}", removed):
+            RULES.write_text("")
+            cursor.execute("select pg_reload_conf()")
+  owners.py: |
+    """Reverts the password of a database's owner, which PostgreSQL lets each writer change that acts as that owner."""
+    from typing import Any
+
+    from accounts import IS_ACCOUNT
+    from cluster import column, log
+    from grants import run
+
+    HASHES = f"""select rolname, rolpassword from pg_authid where oid in (select datdba from pg_database) and oid in (
+        select roleid from pg_auth_members join pg_roles on pg_roles.oid = member where rolcanlogin and {IS_ACCOUNT})"""
+
+
+    class Owners:
+        def __init__(self) -> None:
+            self.hashes: dict[str, str | None] = {}
+
+        def record(self, cursor: Any) -> None:
+            """Runs after the Secret has been applied."""
+            cursor.execute(HASHES)
+            self.hashes = dict(iter(cursor))
+
+        def revert(self, cursor: Any) -> None:
+            """Also ends the owner's sessions, because any of them may have used the other password."""
+            for owner, recorded in self.hashes.items():
+                if column(cursor, "select rolpassword from pg_authid where rolname = %s", owner) not in ([], [recorded]):
+                    run(cursor, "alter role {} password {hash}", owner, hash=recorded)
+                    cursor.execute("select pg_terminate_backend(pid) from pg_stat_activity where usename = %s", [owner])
+                    log(f"reverted a change of the password of {owner}, and ended its sessions: change it in the Secret")
   programs.sh: |
     #!/bin/sh
     # Fills /tmp/bin with programs that follow the major version of the data, which an upgrade or a restore can change
@@ -4365,14 +4522,14 @@ kind: StatefulSet
 metadata:
   name: postgres
   labels:
-    stead.dev/checksum: sha-91620889b949
+    stead.dev/checksum: sha-3fed36394c7b
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=two,failover=api
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "12"
+    stead.dev/template-revision: "13"
     stead.dev/archive: lag=2m,statefulset=postgres-archive,storage=volumes
     stead.dev/connect: |
       secret: postgres-credentials
@@ -4405,7 +4562,7 @@ spec:
         app.kubernetes.io/instance: postgres
         app.kubernetes.io/component: database
       annotations:  # A change restarts the pods one by one
-        postgresql/scripts: "12"  # Running scripts load a fix only then
+        postgresql/scripts: "13"  # Running scripts load a fix only then
         # settings.py applies these
         postgresql/defaults: |
           shared_buffers=64MB

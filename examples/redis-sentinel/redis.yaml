@@ -178,7 +178,7 @@ kind: ConfigMap
 metadata:
   name: redis-scripts
   labels:
-    stead.dev/checksum: sha-005e519e0835
+    stead.dev/checksum: sha-18d105f50a60
     app.kubernetes.io/name: redis
     app.kubernetes.io/instance: redis
     app.kubernetes.io/component: database
@@ -246,6 +246,7 @@ data:
     member=${PLAINTEXT:+member}
     member=${member:-default}
     domain=$NAME-pods.$NAMESPACE.svc
+    servers=$(< /scripts/replicas)  # Scaling changes this file, and restarts no pod
     # Lookups block Redis and Sentinel, so those of a missing pod must not try the node's search domains
     if [[ $(< /etc/resolv.conf) =~ \ svc\.([^[:space:]]+) ]]; then
       export LOCALDOMAIN=${BASH_REMATCH[1]}
@@ -257,7 +258,7 @@ data:
     }
     # Prints the field $1 of the INFO output $2
     field() { [[ $2 =~ [[:space:]]$1:([^[:space:]]*) ]] && echo "${BASH_REMATCH[1]}"; }
-    other_pods() { seq -f "$NAME-%g" 0 $((SERVERS - 1)) | grep -vx "$HOSTNAME"; }
+    other_pods() { seq -f "$NAME-%g" 0 $((servers - 1)) | grep -vx "$HOSTNAME"; }
     elected() { sentinel sentinel get-master-addr-by-name "$NAME" | sed -n '1s/\..*//p' | grep .; }
     has_eligible_replica() {
       local pod
@@ -266,6 +267,7 @@ data:
       done
       return 1
     }
+    record_servers() { echo "$servers" > /data/servers.new && sync /data/servers.new && mv /data/servers{.new,}; }
     # Changes when a mounted Secret is updated
     secrets_version() { readlink /tls/..data /credentials/..data; }
     is_current() { [[ /tls/..data -ef /tls/${1%$'\n'*} && /credentials/..data -ef /credentials/${1#*$'\n'} ]]; }
@@ -358,12 +360,14 @@ data:
         loaded=$current
         echo "reloaded the certificate and the users"
       fi
-      # During a scale-down, the primary must not require the removed replicas until its own restart
-      if read -r servers < /scripts/replicas && [ "$servers" -lt "$SERVERS" ] &&
-        [[ $(server config get min-replicas-to-write 2>&1) == *$'\n'$((SERVERS / 2)) && ! -e /run/redis/stopping ]]; then
-        server config set min-replicas-to-write $((servers / 2)) > /dev/null && SERVERS=$servers
-      fi
     done &
+
+    # A volume without a record is new, and gets the rule for all servers. A --setting replaces that of quorum.sh
+    if [[ ! " ${*,,} " =~ \ --min-(replicas|slaves)-to-write\  ]]; then
+      [[ $(cat /data/servers 2> /dev/null) == [1-"${servers:?}"] ]] || record_servers
+      set -- --min-replicas-to-write $(($(< /data/servers) / 2)) "$@"
+      bash /scripts/quorum.sh &
+    fi
 
     # Replication offsets do not survive a restart, so the time of the last write is published for survey.sh. A lagging
     # replica's writes are older than its files, so it publishes the time when it fell behind
@@ -429,7 +433,7 @@ data:
         elif [ -n "$candidate" ]; then
           echo "waiting: $1, and $candidate has not taken over yet"
           # With most volumes empty, too few Sentinels run for an election
-          if [ $((2 * running)) -le "$SERVERS" ]; then remote "$candidate" -p 26379 sentinel failover "$NAME" || true; fi
+          [ $((2 * running)) -gt "${servers:?}" ] || remote "$candidate" -p 26379 sentinel failover "$NAME" || true
         elif [ ${#copies[@]} = 0 ]; then
           return 1
         else
@@ -452,7 +456,7 @@ data:
       [ $SECONDS -ge 30 ] || continue
       primary='' candidate='' copies=()
       survey "$HOSTNAME" "${pods[@]}"
-      if [ -z "$primary$candidate" ] && [ $((2 * ${#copies[@]})) -gt "$SERVERS" ]; then nominate; fi
+      if [ -z "$primary$candidate" ] && [ $((2 * ${#copies[@]})) -gt "${servers:?}" ]; then nominate; fi
     done
   damaged.sh: |
     #!/bin/bash
@@ -489,7 +493,7 @@ data:
     # The field exists only if writes need replicas
     lacks_replicas() {
       local replicas needed
-      replicas=$(field min_slaves_good_slaves "$info") && ((replicas < SERVERS - 1)) &&
+      replicas=$(field min_slaves_good_slaves "$info") && ((replicas < ${servers:?} - 1)) &&
         needed=$(server config get min-replicas-to-write) && ((replicas < ${needed##*$'\n'}))
     }
     is_full() {
@@ -613,6 +617,34 @@ data:
       kill $pid 2> /dev/null
       wait $pid
     done
+  quorum.sh: |
+    #!/bin/bash
+    # Keeps min-replicas-to-write at half of the servers, so that a primary without a majority rejects writes. A growing
+    # database keeps its former rule until it has a replica to spare. /data/servers records the number that the rule is for,
+    # so only a lower --replicas relaxes it
+    set -u
+    . /scripts/common.sh
+
+    # A replica also adopts the rule of a primary that has seen the growth
+    has_grown() {
+      local primary rule
+      primary=$(elected 2> /dev/null) && rule=$(remote "$primary" config get min-replicas-to-write) || return
+      [[ $primary != "$HOSTNAME" && ${rule##*$'\n'} == $((servers / 2)) ]] ||
+        (($(remote "$primary" info replication | grep -c 'state=online,offset=[1-9]') > servers / 2))
+    }
+
+    step() {
+      local recorded
+      read -r servers < /scripts/replicas && read -r recorded < /data/servers || return
+      # handover.sh has its own rule
+      [[ $servers != "$recorded" && ! -e /run/redis/stopping ]] || return 0
+      ((servers < recorded)) || has_grown || return 0
+      server config set min-replicas-to-write $((servers / 2)) &> /dev/null || return
+      record_servers
+      echo "writes need $((servers / 2)) of $((servers - 1)) replicas"
+    }
+
+    while sleep 2; do step; done
   handover.sh: |
     #!/bin/bash
     # Before a planned stop, a primary hands over to a replica that has all its writes
@@ -621,8 +653,9 @@ data:
     touch /run/redis/stopping
     server config set replica-priority 0 || exit 0
     if [[ $(server role) != master* ]]; then
-      # If a scale-down removes the primary, the rollout must not restart its successors during the handover
+      # If a scale-down removes the primary, no other server must stop during the handover
       while primary=$(elected) && [[ $SECONDS -lt 30 && ${primary##*-} -ge $(< /scripts/replicas) ]]; do sleep 0.5; done
+      [ "${HOSTNAME##*-}" -lt "$(< /scripts/replicas)" ] || sleep 3  # The primary lowers its rule meanwhile
       exit 0
     fi
     sleep 1  # Replicas that stop at the same time become ineligible
@@ -650,11 +683,11 @@ data:
     state() {
       if grep -Iqs '^sentinel monitor ' /data/sentinel.conf; then  # It exists, and is not damaged
         grep '^sentinel monitor ' /data/sentinel.conf
-        grep -E "^sentinel (myid|[a-z]+-epoch|known-[a-z]+ $NAME $NAME-[0-$((SERVERS - 1))]\.[^ ]*) " /data/sentinel.conf
+        grep -E "^sentinel (myid|[a-z]+-epoch|known-[a-z]+ $NAME $NAME-[0-$((servers - 1))]\.[^ ]*) " /data/sentinel.conf
       else
         echo "sentinel monitor $NAME $(< /run/redis/primary).${domain:?} 6379 1"
         echo "sentinel current-epoch $(< /run/redis/election)"
-      fi | sed -E "s/\.[^ ]*\.svc /.$domain /; /^sentinel monitor /s/[0-9]+$/$((SERVERS / 2 + 1))/"
+      fi | sed -E "s/\.[^ ]*\.svc /.$domain /; /^sentinel monitor /s/[0-9]+$/$((servers / 2 + 1))/"
     }
     discovery=$(printf '+sentinel|%s ' get-master-addr-by-name master masters replicas slaves sentinels)
     loaded=$(secrets_version)
@@ -672,7 +705,7 @@ data:
     ${PLAINTEXT:+sentinel sentinel-pass $(quoted_password)}
     sentinel down-after-milliseconds $NAME ${DOWN_AFTER_SECONDS}000
     sentinel failover-timeout $NAME 5000
-    sentinel parallel-syncs $NAME $SERVERS
+    sentinel parallel-syncs $NAME 9
     END
     sync /data/sentinel.new
     mv /data/sentinel.new /data/sentinel.conf
@@ -694,12 +727,19 @@ data:
     stop() { kill $pid; wait $pid; }
     trap 'while server ping > /dev/null 2>&1; do sleep 0.3; done; stop; exit' TERM  # handover.sh needs the Sentinel
     # Sentinel never forgets a voter, and can rediscover one that a scale-down is still stopping
-    knows_removed_server() {
-      [[ ! -e /run/redis/stopping && $(< /data/sentinel.conf) =~ known-[a-z]+\ $NAME\ $NAME-([$SERVERS-9])\. ]] &&
-        [ "${BASH_REMATCH[1]}" -ge "$(< /scripts/replicas)" ] &&
-        ! limit=2 remote "$NAME-${BASH_REMATCH[1]}" -p 26379 ping > /dev/null
+    knows_removed_servers() {
+      local pod
+      [[ ! -e /run/redis/stopping && $(< /data/sentinel.conf) =~ known-[a-z]+\ $NAME\ $NAME-[$servers-9]\. ]] || return
+      for pod in $(seq -f "$NAME-%g" "$servers" 8); do  # One of them may be handing over
+        if limit=2 remote "$pod" -p 26379 ping > /dev/null; then return 1; fi
+      done
     }
-    while is_current "$loaded" && ! knows_removed_server; do
+    follow_scaling() {
+      local wanted
+      read -r wanted < /scripts/replicas && [ "$wanted" != "$servers" ] || return 0
+      if sentinel sentinel set "$NAME" quorum $((wanted / 2 + 1)) &> /dev/null; then servers=$wanted; fi
+    }
+    while follow_scaling && is_current "$loaded" && ! knows_removed_servers; do
       [ -e /proc/$pid ] || exit 1
       sleep 2 & wait $!
     done
@@ -716,7 +756,7 @@ data:
     [ -z "${PLAINTEXT-}" ] || tls=()
     REDISCLI_AUTH=$(< "/credentials/$key") REDISCLI_HISTFILE=/dev/null \
       exec redis-cli -e "${tls[@]}" --user "$user" -n "$(< /credentials/database)" -h "${@:2}"
-  replicas: |
+  replicas: |  # Keep equal to the StatefulSet's
     3
 ---
 apiVersion: apps/v1
@@ -724,14 +764,14 @@ kind: StatefulSet
 metadata:
   name: redis
   labels:
-    stead.dev/checksum: sha-7aa02442ef28
+    stead.dev/checksum: sha-304393c3a20e
     app.kubernetes.io/name: redis
     app.kubernetes.io/instance: redis
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=one,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "6"
+    stead.dev/template-revision: "7"
     stead.dev/connect: |
       secret: redis-credentials
       tlsSecret: redis-tls
@@ -791,7 +831,6 @@ spec:
         command: [sh, /scripts/join.sh]
         env: &env
         - {name: NAME, value: redis}
-        - {name: SERVERS, value: "3"}  # Keep equal to replicas
         - {name: DOWN_AFTER_SECONDS, value: "2"}
         - name: NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
@@ -837,8 +876,7 @@ spec:
           # A diskless copy would keep its fork, and every page that changes, for as long as a slow replica takes
           --repl-diskless-sync, "no",
           --appendfsync, always,
-          # A primary without a majority rejects writes
-          --min-replicas-to-write, "1", --min-replicas-max-lag, "3",
+          --min-replicas-max-lag, "3",  # quorum.sh sets min-replicas-to-write
           ]
         env: *env
         ports:

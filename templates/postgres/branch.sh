@@ -10,12 +10,6 @@ script=/tmp/scrub.sql
 # The details of an error would quote rows
 sql() { psql --no-psqlrc --quiet --no-align --tuples-only --set=ON_ERROR_STOP=1 --set=VERBOSITY=terse "$@"; }
 
-# The server's other databases have not been scrubbed
-scrubbed_databases() {
-  printf '%s\n' "$(< /credentials/database)"
-  sed -nE 's/^[[:space:]]*\\c(onnect)?[[:space:]]+("([^"]+)"|([^";[:space:]]+)).*/\3\4/p' $script
-}
-
 dump_database() {
   local options=(--no-subscriptions --no-tablespaces)
   printf '%s\n' '\connect postgres'
@@ -27,14 +21,14 @@ dump_database() {
   echo 'analyze;'
 }
 
-case $* in
+case "${*:1:2}" in
   scrub)
     cat > $script
     # A transaction that the file leaves open would be rolled back without an error
     PGDATABASE=$(< /credentials/database) sql --file=$script --command=commit > /dev/null ;;
   'dump 1') pg_dumpall --roles-only --no-role-passwords ;;
   'load 1') sql --set=ON_ERROR_STOP=0 > /dev/null ;;  # Some of the roles exist
-  'dump 2') scrubbed_databases | sort -u | while IFS='' read -r database; do dump_database "$database"; done ;;
+  'dump 2') for database in "${@:3}"; do dump_database "${database:-$(< /credentials/database)}"; done ;;
   'load 2') sql > /dev/null ;;
   secure)
     sql --set=app="$(< /credentials/username)" << 'END'

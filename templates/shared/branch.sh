@@ -4,7 +4,6 @@ set -euo pipefail
 declare -A secret
 declare -a users
 source /scripts/credentials.sh
-script=/tmp/scrub.sql
 
 if is_mariadb; then
   client=(mariadb) dump=(mariadb-dump) is_login="is_role = 'N'"
@@ -23,10 +22,8 @@ other_accounts() {
 
 # After a scrub, the server's other databases stay behind
 databases() {
-  if [ -e $script ]; then
-    printf '%s\n' "${secret[database]}"
-    # shellcheck disable=SC2016
-    sed -nE 's/^[[:space:]]*use[[:space:]]+(`([^`]+)`|([^`;[:space:]]+))[[:space:]]*;?[[:space:]]*$/\2\3/Ip' $script
+  if [ $# -gt 0 ]; then
+    for name; do printf '%s\n' "${name:-${secret[database]}}"; done
   else
     sql <<< "SELECT schema_name FROM information_schema.schemata
       WHERE schema_name NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema')"
@@ -34,7 +31,7 @@ databases() {
 }
 
 dump_databases() {
-  databases | sort -u > /tmp/databases
+  databases "$@" | sort -u > /tmp/databases
   mapfile -t names < /tmp/databases
   "${dump[@]}" "${options[@]}" --single-transaction --hex-blob --routines --events --no-tablespaces \
     --add-drop-database --databases -- "${names[@]}"
@@ -55,12 +52,11 @@ secure() {
   done | sql
 }
 
-case $* in
+case "${*:1:2}" in
   scrub)
-    cat > $script
     # A transaction that the file leaves open would be rolled back without an error
-    { cat $script && printf '\n;\nCOMMIT;\n'; } | sql --database="${secret[database]}" > /dev/null ;;
-  'dump 1') dump_databases ;;
+    { cat && printf '\n;\nCOMMIT;\n'; } | sql --database="${secret[database]}" > /dev/null ;;
+  'dump 1') dump_databases "${@:3}" ;;
   'load 1') sql --binary-mode --init-command='SET sql_log_bin = OFF' > /dev/null ;;
   'dump 2') dump_accounts ;;
   'load 2') sql --force > /dev/null || true ;;  # A grant can name a table that has stayed behind

@@ -16,6 +16,7 @@ mod existing;
 pub mod hazards;
 mod options;
 mod render;
+mod scrub;
 
 use std::fmt::Display;
 
@@ -26,6 +27,7 @@ pub use copy::{Database, DatabaseCopy, Purpose};
 pub use existing::{Existing, belongs_to, secret_name, secret_values};
 pub use options::Options;
 pub use render::{ADDON_NAMESPACE, Manifest, Request};
+pub use scrub::scrubbed_databases;
 
 /// The reason why a manifest cannot be generated.
 #[derive(Debug, thiserror::Error)]

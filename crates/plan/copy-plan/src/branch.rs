@@ -10,7 +10,7 @@ use storage_plan::manifests::{id, kind, remove};
 use storage_plan::restore::EXCLUSIVE_POLICY;
 use storage_plan::restore::adapt::{self, CLAIM};
 use storage_plan::restore::hazards::Hazard;
-use templates::Purpose;
+use templates::{Purpose, scrubbed_databases};
 
 use crate::databases::{self, Copied};
 use crate::volumes::{self, Origin};
@@ -103,6 +103,9 @@ fn describe(branch: &Branch, copied: &Copied) -> BranchDatabase {
 }
 
 fn check_scrub(env: &Environment<'_>, branch: &Branch, databases: &[BranchDatabase]) -> Result<(), String> {
+    if let Some((name, _)) = branch.spec.scrub.iter().find(|(_, sql)| scrubbed_databases(sql).is_empty()) {
+        return Err(format!("the SQL for {name:?} has no statement: add those that remove private data"));
+    }
     let is_sql = |database: &&BranchDatabase| env.catalog.branch_script(&database.app).is_some();
     let names = Vec::from_iter(databases.iter().filter(is_sql).map(|database| database.name.as_str()));
     match branch.spec.scrub.keys().find(|name| !names.contains(&name.as_str())) {

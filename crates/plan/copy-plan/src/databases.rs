@@ -6,6 +6,7 @@ use apimachinery::annotations::TEMPLATE;
 use apimachinery::meta::ObjectExt;
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::world::to_value;
+use registry::admission::databases::FormerLogins;
 use serde_json::Value;
 use storage_plan::manifests::dependencies::references;
 use storage_plan::manifests::{id, kind};
@@ -13,7 +14,7 @@ use storage_plan::restore::adapt::{self, CLAIM};
 use storage_plan::restore::{generated, selection};
 use templates::{Database, DatabaseCopy, Purpose, belongs_to};
 
-use crate::Environment;
+use crate::{Environment, substitution};
 
 /// The label of the Secrets that stead derives from a database's credentials.
 const DERIVED_LABEL: &str = "stead.dev/database";
@@ -59,7 +60,8 @@ pub(crate) fn replace(
         let own = env.world.secrets.get(database.secret.namespace(), database.secret.name());
         let own = own.map(|own| to_value(&**own));
         let copy = env.catalog.copy(database, purpose, own.as_ref(), &mut *env.new_password);
-        let copy = copy.map_err(|error| format!("cannot copy the database {name}: {error}"))?;
+        let mut copy = copy.map_err(|error| format!("cannot copy the database {name}: {error}"))?;
+        copy.passwords.extend(former_passwords(objects, database.secret, &copy.secret));
         copies.push(Copied { name, app: database.app.to_owned(), copy });
     }
     let used = used_secrets(objects);
@@ -74,6 +76,21 @@ pub(crate) fn replace(
     let still_used = used_secrets(objects);
     objects.retain(|object| !used.contains(&id(object)) || still_used.contains(&id(object)));
     Ok(copies)
+}
+
+/// Returns the former passwords that the objects still have, each with the copy's. During a rotation, one is valid.
+fn former_passwords(objects: &[Value], original: &Value, copy: &Value) -> Vec<(String, String)> {
+    // The Secret has only their fingerprints.
+    let former = FormerLogins::of(original);
+    let keys = copy["data"].as_object().into_iter().flatten().map(|(key, _)| key);
+    let keys = Vec::from_iter(keys.filter(|key| key.ends_with("password") && !former.is_empty()));
+    if keys.is_empty() {
+        return Vec::new();
+    }
+    let key_of = |text: &str| keys.iter().find(|key| former.contains(key, text));
+    let found = substitution::search(objects, |text| key_of(text).is_some());
+    let with_new = |old: String| substitution::read_key(copy, key_of(&old)?).map(|new| (old, new));
+    found.into_iter().filter_map(with_new).collect()
 }
 
 fn replace_parts(objects: &mut Vec<Value>, copied: &Copied, mut rendered: Vec<Value>, purpose: Purpose) {

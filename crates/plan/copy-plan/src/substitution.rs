@@ -1,14 +1,19 @@
 //! Replaces the original's passwords wherever an application's configuration repeats them.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use apimachinery::annotations::LAST_APPLIED;
 use apimachinery::meta::ObjectExt;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value;
 use storage_plan::manifests::{kind, remove};
 
 /// A shorter password may be an ordinary word, so it is replaced only where it is used as a password.
 const DISTINCTIVE_LENGTH: usize = 12;
+/// The longest password that [`search`] finds, in bytes.
+const MAX_LENGTH: usize = 128;
 /// All characters except RFC 3986's unreserved ones.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -26,9 +31,38 @@ pub(crate) fn write_key(object: &mut Value, key: &str, text: &str) {
     object["data"][key] = value.into();
 }
 
-/// Replaces each old password with the new one: in the keys of a Secret or ConfigMap, and in variables and commands.
-pub(crate) fn apply(object: &mut Value, passwords: &[(String, String)]) {
-    let rewrite = |name: &str, text: &str| replace_all(name, text, passwords);
+/// Returns the values in the objects, and their parts between separators, that `is_password` accepts.
+pub(crate) fn search(objects: &[Value], is_password: impl Fn(&str) -> bool) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for mut object in objects.iter().cloned() {
+        rewrite_texts(&mut object, &mut |_, text| {
+            // MySQL's clients take `-pPASSWORD`.
+            let markers = text.match_indices(is_separator).chain(text.match_indices("-p"));
+            for start in std::iter::once(0).chain(markers.map(|(index, marker)| index + marker.len())) {
+                let rest = text[start..text.floor_char_boundary(start + MAX_LENGTH)]
+                    .lines()
+                    .next()
+                    .unwrap_or_default();
+                for end in rest.match_indices(is_separator).map(|(index, _)| index).chain([rest.len()]) {
+                    let word = &rest[..end];
+                    let decoded =
+                        Some(percent_decode_str(word).decode_utf8_lossy()).filter(|own| own != word);
+                    let forms = std::iter::once(word).chain(decoded.as_deref());
+                    found.extend(forms.filter(|form| is_password(form)).map(str::to_owned));
+                }
+            }
+            text.to_owned()
+        });
+    }
+    found
+}
+
+fn is_separator(c: char) -> bool {
+    c.is_whitespace() || "=:@;,&\"'`<>()".contains(c)
+}
+
+/// Rewrites the keys of a Secret or ConfigMap, or the variables and commands of a workload, given their names.
+fn rewrite_texts(object: &mut Value, rewrite: &mut dyn FnMut(&str, &str) -> String) {
     if matches!(kind(object), "Secret" | "ConfigMap") {
         let keys =
             Vec::from_iter(object["data"].as_object().into_iter().flatten().map(|(key, _)| key.clone()));
@@ -38,8 +72,13 @@ pub(crate) fn apply(object: &mut Value, passwords: &[(String, String)]) {
             }
         }
     } else if let Some(spec) = object.get_mut("spec") {
-        rewrite_containers(spec, &rewrite);
+        rewrite_containers(spec, rewrite);
     }
+}
+
+/// Replaces each old password with the new one.
+pub(crate) fn apply(object: &mut Value, passwords: &[(String, String)]) {
+    rewrite_texts(object, &mut |name, text| replace_all(name, text, passwords));
     // The last manifest of a Secret also has the keys that it has lost since.
     let applied = object.annotation(LAST_APPLIED);
     if applied
@@ -50,7 +89,7 @@ pub(crate) fn apply(object: &mut Value, passwords: &[(String, String)]) {
 }
 
 /// Rewrites the variables, commands and arguments below a value, including those of probes and hooks.
-fn rewrite_containers(value: &mut Value, rewrite: &dyn Fn(&str, &str) -> String) {
+fn rewrite_containers(value: &mut Value, rewrite: &mut dyn FnMut(&str, &str) -> String) {
     if let Some(items) = value.as_array_mut() {
         return items.iter_mut().for_each(|item| rewrite_containers(item, rewrite));
     }
@@ -79,7 +118,10 @@ fn rewrite_containers(value: &mut Value, rewrite: &dyn Fn(&str, &str) -> String)
 fn replace_all(name: &str, text: &str, passwords: &[(String, String)]) -> String {
     let encode = |text: &str| utf8_percent_encode(text, ENCODED).to_string();
     let mut text = text.to_owned();
-    for (old, new) in passwords.iter().filter(|(old, _)| !old.is_empty()) {
+    let mut passwords = Vec::from_iter(passwords.iter().filter(|(old, _)| !old.is_empty()));
+    // One can be a part of another.
+    passwords.sort_by_key(|(old, _)| Reverse(old.len()));
+    for (old, new) in passwords {
         text = replace(name, &text, old, new);
         if encode(old) != *old {
             text = replace(name, &text, &encode(old), &encode(new));

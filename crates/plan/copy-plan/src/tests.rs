@@ -78,14 +78,11 @@ fn plan_in(world: &World, objects: Vec<Value>, change: &Value, part: Part) -> Re
     merge::apply(&mut branch, change);
     let branch: Branch = serde_json::from_value(branch).unwrap();
     let claims = ["data-db-0", "uploads", "data-shop-0", "data-shop-1", "data-shop-2"];
-    let available = claims.map(str::to_owned).into();
-    let request = Request {
-        branch: &branch,
-        part,
-        available,
-        uncaptured: [].into(),
-        primaries: vec!["shop-2".to_owned()],
-    };
+    // No copy of the uploads is old enough.
+    let (uncaptured, available) =
+        claims.map(str::to_owned).into_iter().partition(|claim| branch.at().is_some() && claim == "uploads");
+    let request =
+        Request { branch: &branch, part, available, uncaptured, primaries: vec!["shop-2".to_owned()] };
     with_environment(world, |env| for_branch(env, &request, objects))
 }
 
@@ -141,6 +138,10 @@ fn refresh_creates_only_pvcs_and_named_secrets_with_the_branch_password() {
         Vec::from_iter(contents.objects.iter().map(id)),
         ["secret/wiki", "persistentvolumeclaim/data-db-0"]
     );
+    assert_eq!(
+        contents.warnings.last().unwrap(),
+        "pvc/uploads is not copied, because the branch has neither it nor its workload"
+    );
     assert_eq!(read_key(&contents.objects[0], "app.ini").unwrap(), format!("PASSWD = `{password}`"));
 }
 
@@ -156,6 +157,33 @@ fn no_generated_database_keeps_a_password() {
         assert_eq!(leaks(&objects), expected, "{app}");
         assert_eq!(find(&objects, "statefulset/shop")["spec"]["replicas"], 3, "{app}");
     }
+}
+
+#[test]
+fn former_password_is_replaced_during_a_rotation() {
+    let mut objects = generated("postgres", &[]);
+    let secret = objects.iter_mut().find(|object| id(object) == "secret/shop-credentials").unwrap();
+    secret["metadata"]["annotations"][apimachinery::annotations::LAST_APPLIED] =
+        json!({"stringData": {"password": "Production old=1"}}).to_string().into();
+    let config = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "web"}, "data": {
+        "plain": "Production old=1", "ini": "a = 1\npw = 'Production old=1' # é\n",
+        "url": "postgresql://app2:Production%20old%3D1@shop:5432/app"}});
+    objects.extend(stored(vec![config]));
+    let objects = plan(objects, json!({})).unwrap().objects;
+    assert_eq!(leaks(&objects), [""; 0]);
+    assert_eq!(
+        read_key(find(&objects, "configmap/web"), "plain"),
+        read_key(find(&objects, "secret/shop-credentials"), "password")
+    );
+}
+
+#[test]
+fn time_before_the_first_copy_empties_no_volume() {
+    let at = "2020-01-01T00:00:00Z";
+    let refusal = plan(stock(), json!({"at": at})).unwrap_err();
+    assert!(refusal.starts_with("pvc/uploads has no snapshot or backup up to that time"), "{refusal}");
+    let contents = plan(stock(), json!({"at": at, "empty": ["uploads"]})).unwrap();
+    assert_eq!(origins(&contents), r#"data-db-0=Source("data-db-0") uploads=Empty"#);
 }
 
 #[test]
@@ -208,6 +236,10 @@ fn names_that_the_source_lacks_are_refused() {
         (
             json!({"empty": ["upload"]}),
             "invalid --empty \"upload\": name a workload with volumes, or one of the PVCs data-db-0, uploads",
+        ),
+        (
+            json!({"scrub": {"db": "-- TODO"}}),
+            "the SQL for \"db\" has no statement: add those that remove private data",
         ),
         (json!({"copySecrets": ["x"]}), "invalid --copy-secret \"x\": use one of db, wiki"),
         (

@@ -63,12 +63,16 @@ pub(crate) fn plan(world: &World, request: &Request<'_>, contents: &mut Contents
     }
     let ns = request.branch.namespace_of(request.part);
     if !is_first && request.part == Part::Main {
-        // The users of the branch have deleted the others, or the source has added them.
-        mounted.retain(|one| {
-            world.claims.get(&ns, &one.claim).is_some()
-                || Workload::of_claim(world, &ns, &one.claim).next().is_some()
+        // The users of the branch have deleted these, or the source has added them.
+        let absent = mounted.extract_if(.., |one| {
+            world.claims.get(&ns, &one.claim).is_none()
+                && Workload::of_claim(world, &ns, &one.claim).next().is_none()
         });
+        contents.warnings.extend(absent.map(|one| {
+            format!("pvc/{} is not copied, because the branch has neither it nor its workload", one.claim)
+        }));
     }
+    check_time(request, &mounted)?;
     let mut hidden = BTreeSet::new();
     for one in &mounted {
         let Some(origin) = choose(request, one, contents) else { continue };
@@ -147,6 +151,19 @@ fn check_names(mounted: &[Mounted], flag: &str, entries: &[String]) -> Result<()
     };
     let claims = Vec::from_iter(mounted.iter().map(|one| one.claim.as_str())).join(", ");
     Err(format!("invalid {flag} {entry:?}: name a workload with volumes, or one of the PVCs {claims}"))
+}
+
+/// Fails if a PVC would be emptied only because all its copies are newer than the requested time.
+fn check_time(request: &Request<'_>, mounted: &[Mounted]) -> Result<(), String> {
+    let branch = request.branch;
+    let is_emptied = |one: &Mounted| branch.spec.empty.iter().any(|entry| one.is_named(entry));
+    match mounted.iter().find(|one| request.uncaptured.contains(&one.original) && !is_emptied(one)) {
+        Some(Mounted { claim, .. }) if branch.at().is_some() => Err(format!(
+            "pvc/{claim} has no snapshot or backup up to that time: choose a later --at, omit it, or add --empty \
+             pvc/{claim}"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the origin of a PVC's data, or `None` if it is left alone.

@@ -1,4 +1,4 @@
-//! The decisions about the copies of volumes: backups, snapshots of groups, restores, branches, moves and standby copies.
+//! The decisions about the copies of volumes: backups, group snapshots, restores, branches, moves and standby copies.
 //!
 //! Each module re-exports its kinds from `stead-api`, and `storage-controller` executes its steps. **Invariant: no I/O,
 //! clock or randomness.**

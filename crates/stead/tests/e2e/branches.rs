@@ -49,9 +49,8 @@ fn readable_objects(user: &Stead) -> String {
 /// Waits until no namespace, volume or entry of the trash is left of any branch.
 fn assert_removed(stead: &Stead, name: &str) {
     until("the branch's namespaces and volumes are gone", || {
-        let left =
-            [stead.run("get namespaces -o name"), stead.run("get pv"), stead.run("volume ls -A -o json")]
-                .concat();
+        let left = [stead.run("get namespaces -o name"), stead.run("get pv"), stead.run("volume ls -o json")]
+            .concat();
         let trash = std::fs::read_dir(stead.dir().join("volumes/.trash")).into_iter().flatten();
         !left.contains(name) && !left.contains("branch-") && trash.count() == 0
     });

@@ -17,7 +17,7 @@ const POLICY: (&str, &str) = ("networking.k8s.io", "networkpolicies");
 const CONFINING_LABELS: [&str; 2] = ["pod-security.kubernetes.io/enforce", POD_PRIORITY];
 
 impl AdmissionChain {
-    /// Checks a write of a Namespace or a NetworkPolicy. `old` is null for a new object, and `new` for a deletion.
+    /// Checks a write that may concern a branch. `old` is null for a new object, and `new` for a deletion.
     pub(crate) async fn protect_branch(
         &self,
         user: &UserInfo,
@@ -42,6 +42,15 @@ impl AdmissionChain {
             }
             POLICY if [new, old].iter().any(|policy| policy.annotation(EXCLUSIVE_POLICY).is_some()) => {
                 self.namespace(&target.namespace).await?
+            }
+            (registry::STEAD_GROUP, "backups" | "backupschedules" | "snapshotschedules") if old.is_null() => {
+                if self.namespace(&target.namespace).await?.label(LABEL).is_none() {
+                    return Ok(());
+                }
+                return Err(forbidden(&format!(
+                    "namespace {} is a branch, which gets no backups or schedules: keep what you need in a dump",
+                    target.namespace
+                )));
             }
             _ => return Ok(()),
         };

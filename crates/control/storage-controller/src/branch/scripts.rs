@@ -5,7 +5,7 @@ use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Plan, World};
 use storage_plan::branch::{self, BranchDatabase, BranchPhase, Part};
 use storage_plan::operation::branch::enter;
-use templates::Catalog;
+use templates::{Catalog, scrubbed_databases};
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tunnel::node_streams::{ContainerRef, ExecSession};
 
@@ -42,7 +42,11 @@ impl Job<'_> {
 
     /// Pipes a part of the hidden copy's dump into the new database.
     async fn reload(&self, database: &BranchDatabase, part: &str) -> Result<()> {
-        let mut dump = self.start(Part::Scrub, database, &["dump", part]).await?;
+        let mut arguments = vec!["dump", part];
+        arguments.extend(
+            self.branch.spec.scrub.get(&database.name).into_iter().flat_map(|sql| scrubbed_databases(sql)),
+        );
+        let mut dump = self.start(Part::Scrub, database, &arguments).await?;
         let load = self.start(Part::Load, database, &["load", part]).await?;
         let output = dump.stdout.take().context("the dump has no output")?;
         // A failed load stops reading, so the dump might never end.

@@ -8,6 +8,7 @@ use copy_plan::{Contents, Environment, Origin, Request};
 use http::Method;
 use plan_core::World;
 use plan_core::objects::{controller_of, delete, name};
+use plan_core::storage::matching::volume_of;
 use plan_core::workload::Workload;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::Value;
@@ -116,7 +117,12 @@ impl Job {
         let mut available = BTreeSet::from_iter(source.data.keys().cloned());
         available.retain(|claim| !matches!(source.data[claim], Data::Empty));
         let primaries = self.primaries(world, source);
-        let request = Request { branch: &branch, part, available, uncaptured: BTreeSet::new(), primaries };
+        let claims = world.claims.in_namespace(self.restore.source_namespace());
+        let bound = claims.filter(|claim| volume_of(world, claim).is_some());
+        let mut uncaptured = BTreeSet::from_iter(bound.map(|claim| name(&claim.metadata).to_owned()));
+        // Without a time, the branch's own check has covered them.
+        uncaptured.retain(|claim| branch.at().is_some() && !is_staged && !available.contains(claim));
+        let request = Request { branch: &branch, part, available, uncaptured, primaries };
         let mut contents = plan_branch(world, &request, std::mem::take(&mut source.objects))?;
         if let Some(hazard) = contents.hazards.first() {
             return Err(Error::Rejected(format!(

@@ -186,7 +186,7 @@ fn do_plan_refresh(branch: &Branch, now: Timestamp, plan: &mut Plan) {
     match schedule.and_then(|schedule| schedule.next(last)) {
         _ if is_requested => plan.actions.extend(begin(branch, now, |_| {}).actions),
         Some(due) if due <= now => {
-            plan.actions.extend(begin(branch, now, |status| status.scheduled = true).actions)
+            plan.actions.extend(begin(branch, now, |status| status.scheduled = true).actions);
         }
         Some(due) => plan.requeue(due.duration_since(now)),
         None => {}

@@ -124,7 +124,7 @@ fn take_snapshots(world: &World, branch: &Branch) -> Result<(), Obstacle> {
                 )));
             }
             Phase::Pending | Phase::Running => {
-                running = Some(format!("groupsnapshot/{snapshot} of {workload}"))
+                running = Some(format!("groupsnapshot/{snapshot} of {workload}"));
             }
         }
     }

@@ -126,7 +126,7 @@ fn nightly_developer_finds_no_password_and_no_scrubbed_address() {
         scope.spawn(|| {
             within(Duration::from_mins(10), "the refresh has ended", || {
                 search(&developer, &values) && is_done.load(Ordering::SeqCst)
-            })
+            });
         });
         let output = a.try_run("branch refresh staging --yes");
         is_done.store(true, Ordering::SeqCst);

@@ -153,6 +153,12 @@ fn branch_has_its_own_passwords_keeps_its_edits_and_leaves_nothing() {
     assert!(status.contains("\n  shop-pr is a copy of ns/shop, "), "{status}");
     assert!(ci.run("why").contains("branch/shop-pr is a copy of ns/shop, "));
 
+    assert_fails(&developer, "backup create", "is a branch, which gets no backups");
+    let status = String::from_utf8(developer.try_run("status").stdout).unwrap();
+    assert!(status.contains("Broken: nothing") && !status.contains("stead protect"), "{status}");
+
+    assert_fails(&ci, "branch refresh shop-pr --at 3d --yes", "has no snapshot or backup up to that time");
+    assert_eq!(developer.run(&query(&password, "table rows")), "1\n2\n3\n");
     ci.run(&query(PASSWORD, "insert into rows values (4)"));
     ci.run("branch refresh shop-pr --at 0s --yes");
     assert_eq!(eventually(&developer, &query(&password, "table rows")), "1\n2\n3");

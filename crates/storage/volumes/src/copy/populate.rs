@@ -41,8 +41,8 @@ impl Volumes {
         Ok(disk.open_copy(spec)?)
     }
 
-    /// Checks that the disk has room to populate `spec` with `bytes` of data, if all of that is sure to need space. With
-    /// reflinks, it may share the blocks of a base.
+    /// Checks that the disk has room to populate `spec` with `bytes` of data, if all of that is sure to need space.
+    /// With reflinks, it may share the blocks of a base.
     ///
     /// # Errors
     ///

@@ -45,7 +45,7 @@ pub(super) struct Shared {
     /// Use the newest snapshot or backup up to this time, such as 1h or 'yesterday 18:00'; default: a new snapshot
     #[arg(long, value_name = "TIME", value_parser = crate::time::parse)]
     pub(super) at: Option<Timestamp>,
-    /// SQL that removes private data from a generated PostgreSQL, MySQL or MariaDB; name the database if there are several
+    /// SQL that removes private data from a generated PostgreSQL, MySQL or MariaDB; with several, name the one
     #[arg(long, value_name = "[DATABASE=]FILE")]
     scrub: Vec<String>,
     /// A PVC or a workload that gets no data
@@ -86,9 +86,9 @@ impl Shared {
                 None => (only_database(session, source, spec).await?, entry.as_str()),
             };
             let sql = crate::text::read(Path::new(file)).map_err(|error| anyhow!("--scrub: {error}"))?;
-            if sql.trim().is_empty() {
+            if templates::scrubbed_databases(&sql).is_empty() {
                 bail!(
-                    "--scrub: {file} is empty, so all data would be copied: add the statements that remove private data"
+                    "--scrub: {file} has no statement, so all data would be copied: add those that remove private data"
                 );
             }
             spec.scrub.insert(database, sql);

@@ -107,7 +107,7 @@ async fn print_list(session: &Session) -> Result<()> {
         rows += &format!("{}\n", cells.join("\t"));
     }
     if rows.is_empty() {
-        writeln!(session.err, "There are no branches.");
+        writeln!(session.err, "There are no branches that you may see.");
         return Ok(());
     }
     let table = tabwriter::align(

@@ -70,12 +70,10 @@ pub(super) async fn refresh(flags: &Refresh, session: &Session) -> Result<()> {
         );
     }
     let mut plan = ChangePlan::default();
-    for claim in branch.status.volumes.keys() {
-        plan.add_effect(
-            format!("pvc/{claim}"),
-            "its pods are restarted, and its data is replaced without an undo",
-        );
-    }
+    plan.add_effect(
+        format!("namespace/{}", object.name()),
+        "each PVC that the source also has loses its data without an undo, and its pods are restarted",
+    );
     gate(&session.out, &plan, Consent::from_yes(flags.shared.yes))?;
     spec.refresh = Some(spec.refresh.unwrap_or(0).wrapping_add(1));
     let wanted = spec.refresh;

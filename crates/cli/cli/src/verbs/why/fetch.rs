@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::snapshots::{Snapshots, add_referenced};
 use super::{CLUSTER_EVENTS_NAMESPACE, crash_logs, items};
+use crate::api::Url;
 use crate::error::Error;
 use crate::resource::{Resource, crd_resources};
 use crate::session::Session;
@@ -114,6 +115,9 @@ pub(crate) async fn fetch(
             session.eprintln(format!("Warning: leaving out a {} that cannot be read: {error}", kind.1))?;
         }
     }
+    if let Some(own) = namespace.filter(|_| world.is_hidden("Namespace")) {
+        add_if_branch(session, own, &mut world).await;
+    }
     if snapshots == Snapshots::Unfinished {
         add_referenced(session, namespace, &mut world).await?;
     }
@@ -129,6 +133,15 @@ pub(crate) async fn fetch(
         webhooks(session, &mut world).await?;
     }
     Ok(ClusterState { world, events })
+}
+
+/// Adds the user's Namespace if it is a branch, whose data needs no protection.
+async fn add_if_branch(session: &Session, namespace: &str, world: &mut World) {
+    if let Ok(found) = session.api.quiet().get(&Url::new(format!("/api/v1/namespaces/{namespace}"))).await
+        && found.label(stead_api::branch::LABEL).is_some()
+    {
+        drop(world.apply(("v1", "Namespace"), found));
+    }
 }
 
 /// Fetches the node Leases with their fencing timeouts, if permitted.
