@@ -259,7 +259,9 @@ fn restore_drops_the_keys_of_an_archive_and_marks_unnamed_secrets() {
     let spec = RestoreSpec { copy_secrets: vec!["wiki".to_owned()], ..RestoreSpec::default() };
     let restore = Restore { spec, ..Restore::default() };
     with_environment(&World::default(), |env| for_restore(env, &restore, &mut objects)).unwrap();
-    assert!(objects.iter().all(|object| !object.to_string().contains("postgres-s3")));
+    // The record of the options always has the name.
+    let naming = objects.iter().filter(|object| object.to_string().contains("postgres-s3"));
+    assert_eq!(Vec::from_iter(naming.map(id)), ["secret/shop-credentials"]);
     assert!(objects.iter().all(|object| !object.to_string().contains("s3.example")));
     assert_eq!(
         Vec::from_iter(objects.iter().filter(|object| object.annotation(COPIED_FROM).is_some()).map(id)),
