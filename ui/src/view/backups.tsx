@@ -44,7 +44,7 @@ function NoBackups({ cluster: { onlyNamespace, program } }: { cluster: Cluster }
   if (onlyNamespace !== undefined) return <p class="placeholder">Namespace {onlyNamespace} has no backups of its own.</p>;
   return (
     <div class="padded">
-      <p class="muted">No backups are scheduled. To back up every night to a directory or an S3 bucket:</p>
+      <p class="muted">No backups are scheduled. To back up every hour to a directory or an S3 bucket:</p>
       <Command line={`${program} protect --backup-to /mnt/backups`} />
     </div>
   );

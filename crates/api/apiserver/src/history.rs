@@ -43,10 +43,13 @@ pub enum HistoryResource {
     VolumeCopies,
     /// `risks`.
     Risks,
+    /// `backupreports`.
+    BackupReports,
 }
 
 impl HistoryResource {
-    pub(crate) const ALL: [Self; 4] = [Self::Timeline, Self::Usage, Self::VolumeCopies, Self::Risks];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Timeline, Self::Usage, Self::VolumeCopies, Self::Risks, Self::BackupReports];
 
     pub(crate) fn plural(self) -> &'static str {
         match self {
@@ -54,6 +57,7 @@ impl HistoryResource {
             Self::Usage => "usagehistories",
             Self::VolumeCopies => "volumecopies",
             Self::Risks => "risks",
+            Self::BackupReports => "backupreports",
         }
     }
 

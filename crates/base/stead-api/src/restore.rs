@@ -238,6 +238,9 @@ pub struct RestoreStatus {
     /// The reasons why a workload may fail although its rehearsal succeeds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unproven: Vec<String>,
+    /// The selected workloads that were Ready when a rehearsal failed because of another, such as `sts/db`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub passed: Vec<String>,
     /// The consequences that `spec.accept` lacks. With any, only a dry run completes, and nothing is changed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hazards: Vec<Hazard>,

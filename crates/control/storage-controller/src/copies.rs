@@ -123,6 +123,21 @@ impl<'a> Inventory<'a> {
         list.ordered(bound.as_deref(), self.cx.now())
     }
 
+    /// Lists the copies of these PVCs, and of all others that are in a backup or in the trash.
+    pub(crate) async fn list_all(&mut self, mut claims: BTreeSet<String>) -> Vec<CopyList> {
+        claims.extend(self.backups.iter().map(|item| item.copy.claim.clone()));
+        let trashed = self.cx.trashed_volumes(self.namespace, self.scope.timeout).await;
+        claims.extend(trashed.into_iter().map(|copy| copy.claim));
+        let mut lists = Vec::new();
+        for claim in claims.iter().filter(|claim| !claim.is_empty()) {
+            let mut list = self.list(claim).await;
+            self.unreadable.extend(list.unreadable.iter().cloned());
+            self.hide_earlier_namespace(claim, &mut list);
+            lists.push(list);
+        }
+        lists
+    }
+
     /// Returns a group with the copies of all PVCs that it has had.
     pub(crate) async fn subject(&mut self, members: &Members) -> Subject {
         let mut lists = BTreeMap::new();

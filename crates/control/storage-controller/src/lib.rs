@@ -8,6 +8,7 @@
 //! data with it, or store ciphertext.
 
 pub mod ancestry;
+mod backup_report;
 mod backups;
 mod branch;
 mod context;

@@ -1,6 +1,7 @@
 //! `stead up`: the API, the controllers, the node and DNS, in one process.
 
 mod api;
+mod backup_reports;
 mod cluster_dns;
 mod components;
 mod detach;

@@ -162,6 +162,10 @@ pub(crate) fn restore(world: &World, workload: &Workload<'_>) -> Recovery {
     });
     match rehearsals.max_by_key(|restore| &restore.metadata.creation_timestamp).map(|last| &last.status) {
         None => Recovery::new(Mode::Restore, "after a restore, which has not been rehearsed"),
+        // Its duration is that of the wait for the other workload.
+        Some(last) if last.passed.iter().any(is_selected) => {
+            Recovery::new(Mode::Restore, "after a restore, which its last rehearsal has confirmed")
+        }
         Some(last) if last.phase == RestorePhase::Failed => {
             Recovery::new(Mode::Unknown, "unknown: the last rehearsal of a restore failed")
         }

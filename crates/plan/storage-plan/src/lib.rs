@@ -44,6 +44,7 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &standby::StandbyPlanner,
     &backup::BackupSchedulePlanner,
     &backup::BackupPlanner,
+    &backup::record::RecordPlanner,
     &backup::HostPathPlanner,
     &backup::maintenance::MaintenancePlanner,
 ];

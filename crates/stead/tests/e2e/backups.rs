@@ -11,6 +11,7 @@ mod maintenance;
 mod newest;
 mod partial;
 mod purpose;
+mod report;
 mod schedules;
 mod selective;
 mod slow_link;

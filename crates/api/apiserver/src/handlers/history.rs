@@ -52,7 +52,7 @@ pub(crate) async fn read(
     let query =
         HistoryQuery { namespace, namespace_uid, kind, name, since, until, limit, options, now, permissions };
     let readers = match resource {
-        HistoryResource::VolumeCopies => &api.history().copy_readers,
+        HistoryResource::VolumeCopies | HistoryResource::BackupReports => &api.history().copy_readers,
         _ => &api.history().readers,
     };
     let permit = Arc::clone(readers).acquire_owned().await;

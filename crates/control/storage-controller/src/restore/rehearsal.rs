@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Event;
 use plan_core::World;
 use plan_core::objects::{controller_of, name, namespace};
 use plan_core::workload::{Workload, WorkloadRef};
-use storage_plan::restore::{RestorePhase, Step, next_step};
+use storage_plan::restore::{RestorePhase, Step, next_step, rehearsals};
 use tunnel::node_streams::ContainerRef;
 
 use super::Job;
@@ -62,7 +62,8 @@ impl Job {
             &self.namespace,
             self.cx.now(),
         );
-        self.update_status(|status| status.output = text).await
+        let passed = rehearsals::passed(&self.cx.informers.world(), &self.restore, self.cx.now());
+        self.update_status(|status| (status.output, status.passed) = (text, passed)).await
     }
 
     /// Runs the command and records its output.

@@ -179,6 +179,8 @@ impl ControllerContext {
         );
         let copies = super::volume_copies::VolumeCopies(Arc::downgrade(&backups));
         api.set_history_source(HistoryResource::VolumeCopies, Arc::new(copies));
+        let reports = super::backup_reports::BackupReports(Arc::downgrade(&backups));
+        api.set_history_source(HistoryResource::BackupReports, Arc::new(reports));
         api.set_file_server(Arc::new(super::volume_files::VolumeFiles(Arc::downgrade(&backups))));
         let risks = super::risk_reports::RiskReports(Arc::downgrade(&self.informers));
         api.set_history_source(HistoryResource::Risks, Arc::new(risks));

@@ -8,6 +8,7 @@ use plan_core::workload::Workload;
 use plan_core::{World, open_ports, releases};
 use planner::alert::ReceiverFormat;
 use registry::rbac::USER_ACCOUNT_PREFIX;
+use storage_plan::backup::pace;
 use storage_plan::restore::rehearsals::budget;
 
 use super::Category::{Advice, Broken, Unprotected};
@@ -24,6 +25,7 @@ const MIN_GRACE_SECONDS: i64 = 10;
 pub(super) fn findings(world: &World, workloads: &[Workload<'_>], is_cluster: bool) -> Vec<Finding> {
     let mut findings = if is_cluster { cluster(world) } else { Vec::new() };
     findings.extend(schedules(world));
+    findings.extend(nightly_protections(world));
     findings.extend(rehearsal_budgets(world));
     findings.extend(access(world));
     findings.extend(world.services.iter().filter_map(|service| open_service(service)));
@@ -89,6 +91,22 @@ fn schedules(world: &World) -> impl Iterator<Item = Finding> {
         let scope = if schedule.spec.all_namespaces { "-A".to_owned() } else { format!("-n {ns}") };
         let arguments = format!("backup schedule --name {name} {scope} {flags}");
         Some(Finding::new(Advice, message, &arguments).about(ns, format!("backupschedule/{name}")))
+    })
+}
+
+/// Offers today's default to the protections that have the former one.
+fn nightly_protections(world: &World) -> impl Iterator<Item = Finding> {
+    world.backup_schedules.iter().filter_map(|schedule| {
+        let (spec, ns) = (&schedule.spec, namespace(&schedule.metadata));
+        // Without a workload, the command would protect the others too.
+        let workload =
+            spec.protection.as_ref()?.only.first().map(|first| format!(" {first}")).unwrap_or_default();
+        let scope = if spec.all_namespaces { String::new() } else { format!(" -n {ns}") };
+        let arguments = format!("protect{workload}{scope} --cron '{}'", pace::HOURLY);
+        let finding =
+            Finding::new(Advice, "backs up once a day, so a lost disk costs up to 24 hours", &arguments);
+        (spec.schedule == pace::NIGHTLY && name(&schedule.metadata).starts_with("protect"))
+            .then(|| finding.about(ns, format!("backupschedule/{}", name(&schedule.metadata))))
     })
 }
 

@@ -14,6 +14,8 @@ use plan_core::recovery::Purpose;
 use plan_core::{Action, EventType, Key, KindName, Object, Plan, Planner, SuggestedFix, World};
 use serde_json::json;
 
+use super::new_data;
+use super::pace::{self, Rest};
 use super::retry::{self, Retry};
 use super::{
     API_VERSION, Backup, BackupSchedule, BackupSpec, Phase, SCHEDULE_LABEL, SUSPENDED_BY_RESTORE, USER,
@@ -24,6 +26,8 @@ use crate::clock::{is_future, name_suffix, name_time, was_written_before};
 
 /// The longest time after a scheduled time before a backup that is not running counts as overdue.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(1);
+/// The same for a running backup of a schedule that skips its times while backups are slow.
+const PACED_DURATION: SignedDuration = SignedDuration::from_hours(24);
 /// The interval at which the missing volumes of a partial backup are checked for a retry.
 const VOLUME_CHECK_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
@@ -51,6 +55,8 @@ impl Planner for BackupSchedulePlanner {
                 all().filter(|key| key.namespace == namespace(&backup.metadata)).collect()
             }
             Object::BackupRepository(_) => all().collect(),
+            Object::Pod(pod) if new_data::may_have(pod) => protections(world, namespace(&pod.metadata)),
+            Object::Restore(restore) => protections(world, &restore.target_namespace()),
             Object::Namespace(system) if name(&system.metadata) == super::SYSTEM_NAMESPACE => all().collect(),
             _ => Vec::new(),
         }
@@ -83,7 +89,8 @@ impl Planner for BackupSchedulePlanner {
             }
             let retry = retry::next(world, schedule, last_success(world, schedule, now), now);
             let started = start_due_backup(world, schedule, now, &mut plan)
-                .or_else(|| start_retry(world, schedule, retry?, now, &mut plan));
+                .or_else(|| start_retry(world, schedule, retry?, now, &mut plan))
+                .or_else(|| start_for_new_data(world, schedule, now, &mut plan));
             if let Some(due) = started {
                 status.last_schedule_time = Some(Time(due));
             }
@@ -103,13 +110,21 @@ impl Planner for BackupSchedulePlanner {
         let last = last_success(world, schedule, now).map(|time| human_age(time, now));
         let last = last.map(|age| format!("; the last complete backup is {age} old")).unwrap_or_default();
         let cron = cron(schedule)?;
-        Some(format!("runs next at {}{last}", cron.format_local(cron.next(now)?)))
+        let after = Rest::of(world, schedule, now).map_or(now, |rest| rest.end.max(now));
+        Some(format!("runs next at {}{last}", cron.format_local(cron.next(after)?)))
     }
 }
 
 /// Returns the parsed schedule, which the API has validated.
 pub(super) fn cron(schedule: &BackupSchedule) -> Option<Schedule> {
     Schedule::parse(&schedule.spec.schedule, schedule.spec.time_zone.as_deref()).ok()
+}
+
+/// Returns the protections that cover a namespace.
+fn protections(world: &World, ns: &str) -> Vec<Key> {
+    let covering =
+        world.backup_schedules.iter().filter(|one| one.spec.protection.is_some() && one.covers(ns));
+    covering.map(|schedule| Key::from_meta(&schedule.metadata)).collect()
 }
 
 fn is_running(world: &World, schedule: &BackupSchedule) -> bool {
@@ -138,6 +153,7 @@ fn start_due_backup(
     if let Some(next) = cron.next(due.unwrap_or(last)) {
         plan.requeue(next.duration_since(now));
     }
+    let due = due.filter(|due| !Rest::of(world, schedule, now).is_some_and(|rest| rest.includes(*due)));
     let runs: Vec<_> = world.backups.owned_by(meta).map(|backup| &backup.metadata).collect();
     let backup = scheduled_backup(schedule, &name_suffix(name_time(due?, &runs)));
     if world.backups.get(namespace(meta), backup.name()).is_none() {
@@ -171,6 +187,26 @@ fn start_retry(
         let message = format!("retrying the incomplete backup as backup/{}", backup.name());
         plan.actions.push(Action::Create(backup));
         plan.record(&object_ref(schedule), EventType::Normal, "Retrying", message);
+    }
+    Some(time)
+}
+
+/// Plans the Backup of new or restored data if that is due, and returns its time.
+fn start_for_new_data(
+    world: &World,
+    schedule: &BackupSchedule,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<Timestamp> {
+    let time = new_data::due(world, schedule, now).filter(|_| !is_running(world, schedule))?;
+    if time > now {
+        plan.requeue(time.duration_since(now));
+        return None;
+    }
+    let mut backup = scheduled_backup(schedule, &name_suffix(time));
+    backup["metadata"]["annotations"] = json!({new_data::ANNOTATION: "true"});
+    if world.backups.get(namespace(&schedule.metadata), backup.name()).is_none() {
+        plan.actions.push(Action::Create(backup));
     }
     Some(time)
 }
@@ -277,8 +313,13 @@ fn next_deadline(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Op
     let cron = cron(schedule)?;
     let created =
         Some(schedule.metadata.creation_timestamp.as_ref()?.0).filter(|time| !is_future(*time, now));
-    let due = cron.next(last_success(world, schedule, now).max(created)?)?;
+    let rested = Rest::of(world, schedule, now).map(|rest| rest.end);
+    let due = cron.next(last_success(world, schedule, now).max(created).max(rested)?)?;
     let following = cron.next(due)?;
-    let limit = due.checked_add(OVERDUE_AFTER).ok()?;
-    Some((due, if is_running(world, schedule) { following } else { following.min(limit) }))
+    let deadline = match is_running(world, schedule) {
+        true if pace::is_paced(schedule) => due.checked_add(PACED_DURATION).ok()?,
+        true => following,
+        false => following.min(due.checked_add(OVERDUE_AFTER).ok()?),
+    };
+    Some((due, deadline))
 }

@@ -1,5 +1,8 @@
 //! Runs the planners of a protection together, over days and weeks.
 
+mod hourly;
+mod records;
+
 use std::sync::Arc;
 
 use apimachinery::patch::merge;
@@ -23,6 +26,11 @@ struct Run {
     /// The times at which Backups were created.
     created: Vec<String>,
     revision: u64,
+    /// The time that each backup takes.
+    duration: SignedDuration,
+    /// The number of BackupMaintenance objects that were created.
+    maintenances: usize,
+    has_records: bool,
 }
 
 impl Run {
@@ -40,6 +48,9 @@ impl Run {
             outcome,
             created: Vec::new(),
             revision: 0,
+            duration: SignedDuration::ZERO,
+            maintenances: 0,
+            has_records: false,
         };
         run.load();
         run
@@ -55,24 +66,36 @@ impl Run {
 
     fn plans(&self) -> Vec<Plan> {
         let keys = self.world.objects_in("shop").into_iter().map(|object| Key::from_meta(object.metadata()));
-        keys.flat_map(|key| PLANNERS.map(|planner| planner.plan(&self.world, &key, self.now))).collect()
+        let plans = keys.flat_map(|key| PLANNERS.map(|planner| planner.plan(&self.world, &key, self.now)));
+        let record = || record::RecordPlanner.plan(&self.world, &Key::new("", ""), self.now);
+        plans.chain(self.has_records.then(record)).collect()
     }
 
     fn execute(&mut self, action: Action) {
         match action {
             Action::Create(mut object) => {
+                object["metadata"]["creationTimestamp"] = json!(self.now);
                 object["status"] = json!({"phase": "Completed", "repository": "r", "startTime": self.now, "completionTime": self.now});
                 if object["kind"] == "Backup" {
-                    merge::apply(&mut object["status"], &self.outcome);
                     self.created.push(self.now.strftime("%H:%M").to_string());
+                    self.now += self.duration;
+                    object["status"]["completionTime"] = json!(self.now);
+                    merge::apply(&mut object["status"], &self.outcome);
                 }
+                self.maintenances += usize::from(object["kind"] == "BackupMaintenance");
                 self.revision += 1;
+                object["metadata"]["uid"] = format!("uid-{}", self.revision).into();
                 object["metadata"]["resourceVersion"] = self.revision.to_string().into();
                 self.objects.push(object);
             }
             Action::PatchStatus { patch, .. } => {
                 assert!(patch["status"].get("protectionError").is_none(), "{patch}");
                 merge::apply(&mut self.objects[0], &patch);
+            }
+            Action::Patch { target, patch } => {
+                let patched =
+                    self.objects.iter_mut().find(|object| object["metadata"]["name"] == *target.name);
+                merge::apply(patched.unwrap(), &patch);
             }
             Action::Delete { target, .. } => {
                 self.objects.retain(|object| object["metadata"]["name"] != *target.name);
@@ -96,6 +119,28 @@ impl Run {
             }
         }
         std::mem::take(&mut self.created).join(" ")
+    }
+
+    /// Returns a protection with the default schedule, whose backups store `pvc/data`.
+    fn hourly() -> Self {
+        let mut run = Self::new(json!({"volumeSizes": {"shop/data": 1}}));
+        run.objects[0]["spec"]["schedule"] = pace::HOURLY.into();
+        run.load();
+        run
+    }
+
+    /// Adds a bound PVC, and a pod that has just become Ready on it.
+    fn deploy(&mut self, claim: &str) {
+        let meta = |name: &str| json!({"name": name, "namespace": "shop", "uid": name, "creationTimestamp": self.now});
+        let volume = format!("pv-{claim}");
+        self.objects.extend([
+            json!({"kind": "PersistentVolumeClaim", "metadata": meta(claim), "spec": {"volumeName": volume},
+                "status": {"phase": "Bound"}}),
+            json!({"kind": "Pod", "metadata": meta(&format!("pod-{claim}")),
+                "spec": {"containers": [], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]},
+                "status": {"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": self.now}]}}),
+        ]);
+        self.load();
     }
 
     fn wait(&self) -> WaitCause {

@@ -99,6 +99,10 @@ impl Planner for RestorePlanner {
                 _ => plan.actions.push(delete(restore)),
             }
         } else if phase == RestorePhase::Failed && !is_superseded(restore, world) {
+            let message = match restore.status.passed.join(", ") {
+                none if none.is_empty() => message,
+                passed => format!("{message}; {passed} passed"),
+            };
             plan.wait(
                 restore,
                 restore,

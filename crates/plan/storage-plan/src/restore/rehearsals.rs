@@ -18,8 +18,9 @@ use plan_core::{Action, Key, Object, Plan, Planner, World};
 use serde_json::json;
 
 pub(super) use self::results::is_repeated;
+pub use self::results::{has_passed, passed};
 use super::{Rehearsal, Restore, RestoreSpec};
-use crate::backup::{self, Backup, BackupSchedule, Phase};
+use crate::backup::{self, Backup, BackupSchedule, Phase, pace};
 
 /// The annotation of a Backup that has had its rehearsal, so that deleting the Restore does not start another.
 const REHEARSED: &str = "stead.dev/rehearsed";
@@ -62,10 +63,12 @@ impl Planner for RehearsalPlanner {
         let latest =
             latest_backup(world, schedule).filter(|backup| annotation(&backup.metadata, REHEARSED).is_none());
         let Some(latest) = latest else { return plan };
+        let last = finished.last().and_then(|last| last.metadata.creation_timestamp.as_ref());
         if world.restores.get(&key.namespace, name(&latest.metadata)).is_some() {
             plan.actions
                 .push(guarded_patch(latest, json!({"metadata": {"annotations": {REHEARSED: "true"}}})));
         } else if running.is_empty()
+            && pace::is_followed(schedule, latest, last.map(|time| time.0), now)
             && !schedule.spec.suspend
             && !is_self_or_namespace_terminating(world, &schedule.metadata)
             && let Some(selected) = select(world, schedule, latest, &finished, usage.bytes)
@@ -145,12 +148,12 @@ fn select(
             ..RestoreSpec::default()
         });
     }
-    let left = budget::of_backup(schedule, backup)?.saturating_sub(used);
+    let budget = budget::of_backup(world, schedule, backup)?;
     let last: BTreeMap<_, _> = oldest_first
         .iter()
         .map(|restore| (restore.source_namespace(), &restore.metadata.creation_timestamp))
         .collect();
-    let fitting = turns(world, schedule, backup).into_iter().filter(|turn| turn.size <= left);
+    let fitting = turns(world, schedule, backup).into_iter().filter(|turn| budget.admits(turn.size, used));
     let next = fitting.min_by_key(|turn| last.get(turn.namespace).copied())?;
     Some(RestoreSpec {
         only: next.workloads.iter().map(|workload| workload.reference().argument()).collect(),

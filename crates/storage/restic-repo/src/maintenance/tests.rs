@@ -282,9 +282,19 @@ fn rotating_shares_cover_every_pack_once_in_three_weeks() {
     let day = |day: i64| Timestamp::UNIX_EPOCH + SignedDuration::from_hours(24 * (20_000 + day));
     for pack in (0..=255).map(|byte| Id::digest(&[byte])) {
         for runs in [(0..=21).collect(), vec![3, 10, 17, 24], vec![0, 1, 21], vec![0, 31]] {
-            let due = runs.windows(2).filter(|run| Share::Due(day(run[0]), day(run[1])).includes(pack));
+            let due = runs.windows(2).filter(|run| {
+                Share::Due(day(run[0]), day(run[1])).includes(pack, Share::cycle(1 << 40, false))
+            });
             assert_eq!(due.count(), 1, "{pack} {runs:?}");
         }
+    }
+}
+
+#[test]
+fn verification_of_a_remote_repository_reads_half_of_its_size_in_a_month_or_25_gi() {
+    for (stored_gi, days) in [(1, 21), (16, 21), (17, 42), (33, 42), (34, 63), (1000, 63)] {
+        assert_eq!(Share::cycle(stored_gi << 30, true), days * 24 * 3600);
+        assert!(stored_gi * 31 <= (stored_gi / 2).max(25) * days.cast_unsigned(), "{stored_gi}");
     }
 }
 

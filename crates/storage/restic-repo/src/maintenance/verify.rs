@@ -12,10 +12,13 @@ use crate::format::pack::Blob;
 use crate::index::Index;
 use crate::inventory::{self, Damage, Inventory, Listing};
 use crate::repository::{Backup, Repository};
+use crate::repository_location::RepositoryLocation;
 use crate::storage::{EncryptedFiles, Kind, StorageError};
 
 /// Each pack is due once in this period. With three weeks, even a weekly schedule reads everything within a month.
 const CYCLE_SECONDS: i64 = 21 * 24 * 3600;
+/// The bytes that verification may read from a remote repository in a month, unless half of its size is more.
+const MIN_MONTHLY_BYTES: u64 = 25 << 30;
 /// The number of packs that are read at once.
 const CONCURRENT_PACKS: usize = 3;
 
@@ -29,11 +32,16 @@ pub enum Share {
 }
 
 impl Share {
-    pub(super) fn includes(self, pack: Id) -> bool {
+    /// Returns the time in which each pack is due once. Few steps keep the times of packs stable as a repository grows.
+    pub(super) fn cycle(stored: u64, is_remote: bool) -> i64 {
+        let fits = |cycles: u64| !is_remote || stored.saturating_mul(31) <= MIN_MONTHLY_BYTES * 21 * cycles;
+        CYCLE_SECONDS * [1, 2].into_iter().find(|cycles| fits(*cycles)).unwrap_or(3).cast_signed()
+    }
+
+    pub(super) fn includes(self, pack: Id, cycle: i64) -> bool {
         let Self::Due(since, until) = self else { return true };
         let [a, b, c, d, ..] = pack.0;
-        let wait =
-            (i64::from(u32::from_be_bytes([a, b, c, d])) - since.as_second()).rem_euclid(CYCLE_SECONDS);
+        let wait = (i64::from(u32::from_be_bytes([a, b, c, d])) - since.as_second()).rem_euclid(cycle);
         wait <= until.as_second() - since.as_second()
     }
 }
@@ -101,8 +109,11 @@ impl Check<'_> {
                     .clone()
                     .any(|number| usage.blobs.contains(number) || usage.unreadable.contains(number))
         };
-        let is_due =
-            |pack: &PackRef| self.share.includes(pack.id) || !usage.damaged.is_empty() && pack.has_trees;
+        let is_remote = !RepositoryLocation::is_folder(&files.storage.0.display_name).unwrap_or(true);
+        let cycle = Share::cycle(present.iter().map(|pack| pack.length).sum(), is_remote);
+        let is_due = |pack: &PackRef| {
+            self.share.includes(pack.id, cycle) || !usage.damaged.is_empty() && pack.has_trees
+        };
         // Packs that were damaged are always read, because they may have been repaired.
         let due = present
             .iter()

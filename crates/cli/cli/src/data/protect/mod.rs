@@ -20,7 +20,9 @@ use serde_json::{Value, json};
 use stead_api::change::ChangePlan;
 use stead_console::{Consent, gate};
 use storage_plan::backup::retention::Retention;
-use storage_plan::backup::{API_VERSION, BackupSchedule, Protection, SYSTEM_NAMESPACE, scheduled_backup};
+use storage_plan::backup::{
+    API_VERSION, BackupSchedule, Protection, SYSTEM_NAMESPACE, pace, scheduled_backup,
+};
 use storage_plan::protection::{OtherData, is_candidate, protects, selects};
 
 use super::Env;
@@ -34,7 +36,6 @@ use crate::session::Session;
 
 /// The name of the schedule, in each namespace and for the cluster.
 const NAME: &str = "protect";
-const DEFAULT_CRON: &str = "15 3 * * *";
 /// The kinds that the plan reads, besides those of related workloads.
 const KINDS: [&str; 4] = ["CustomResourceDefinition", "Namespace", "Node", "SnapshotSchedule"];
 /// The time for the leader to start the first backup, and to decide on the other copies.
@@ -55,7 +56,7 @@ pub struct Protect {
     /// BackupRepository (default: the configured one)
     #[arg(long, value_name = "REPOSITORY")]
     backup_to: Option<String>,
-    /// Times of the backups in cron format (default: every night)
+    /// Times of the backups in cron format (default: every hour, or less often if they are slow)
     #[arg(long, value_name = "SCHEDULE", value_parser = parse_cron)]
     cron: Option<String>,
     /// Time zone of the backups' times, such as Europe/Berlin (default: UTC)
@@ -64,7 +65,8 @@ pub struct Protect {
     /// Test the backups by starting isolated copies of the workloads (default: true)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rehearse: Option<bool>,
-    /// Most data that rehearsals download in a month, such as 200Gi (default: the size of all volumes, at least 50Gi)
+    /// Most data that rehearsals download in a month, such as 200Gi (default: the size of all volumes, at least 50Gi;
+    /// half of that for a remote repository)
     #[arg(long, value_name = "SIZE", value_parser = parse_budget)]
     rehearsal_budget: Option<String>,
     /// Start a new repository if the configured one has disappeared
@@ -306,7 +308,7 @@ fn new_schedule(name: &str, namespace: &str, is_cluster: bool) -> BackupSchedule
     schedule.metadata.name = Some(name.to_owned());
     schedule.metadata.namespace = Some(namespace.to_owned());
     schedule.spec.all_namespaces = is_cluster;
-    DEFAULT_CRON.clone_into(&mut schedule.spec.schedule);
+    schedule.spec.schedule = pace::hourly_from(jiff::Timestamp::now());
     schedule.spec.retention = Retention {
         keep_daily: Some(7),
         keep_weekly: Some(4),

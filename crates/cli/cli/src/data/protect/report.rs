@@ -13,15 +13,16 @@ use plan_core::objects::namespace;
 use plan_core::storage::matching::requested_storage;
 use plan_core::workload::Workload;
 use plan_core::{Key, World, inventory};
+use restic_location::is_folder;
 use serde_json::Value;
 use storage_plan::backup::retention::Retention;
 use storage_plan::backup::selection::skip_reason;
-use storage_plan::backup::{API_VERSION, BackupSchedule, bandwidth_limit};
+use storage_plan::backup::{API_VERSION, BackupSchedule, bandwidth_limit, pace};
 use storage_plan::group::{self, SnapshotSchedule};
 use storage_plan::protection::{
     OPERATOR_LIMIT, SNAPSHOT_MINUTES, SNAPSHOT_RETENTION, STANDBY_INTERVAL, has_own_replication, selects,
 };
-use storage_plan::restore::rehearsals::budget;
+use storage_plan::restore::rehearsals::budget::Budget;
 
 use crate::data::backup::output::align;
 use crate::data::backup::schedule::format_retention;
@@ -56,7 +57,11 @@ fn format_size<'c>(
 }
 
 /// Describes the rehearsals with their monthly budget, unless there are none.
-fn describe_rehearsals(schedule: &BackupSchedule, sizes: &BTreeMap<Key, u64>) -> Option<String> {
+fn describe_rehearsals(
+    schedule: &BackupSchedule,
+    sizes: &BTreeMap<Key, u64>,
+    is_remote: bool,
+) -> Option<String> {
     let rate = bandwidth_limit(schedule).map(|limit| format!(" at up to {}/s", format_bytes(limit)));
     let rate = rate.unwrap_or_default();
     if let Some(named) = &schedule.spec.rehearsal {
@@ -68,9 +73,12 @@ fn describe_rehearsals(schedule: &BackupSchedule, sizes: &BTreeMap<Key, u64>) ->
     let protection =
         schedule.spec.protection.as_ref().filter(|protection| protection.rehearse != Some(false))?;
     let data_size = sizes.values().copied().fold(0, u64::saturating_add);
-    let budget = format_bytes(budget::monthly(protection, data_size));
-    let growth =
-        if protection.rehearsal_budget.is_some() { "" } else { ", or all volumes once if they are larger" };
+    let budget = format_bytes(Budget::new(protection, data_size, is_remote).monthly);
+    let growth = match (&protection.rehearsal_budget, is_remote) {
+        (Some(_), _) => "",
+        (None, false) => ", or all volumes once if they are larger",
+        (None, true) => ", or all volumes once in two months if that is more",
+    };
     Some(format!(
         "rehearsals after backups, on a temporary copy, downloading at most {budget} a month{rate}{growth}"
     ))
@@ -124,16 +132,21 @@ pub(super) async fn print_plan(
         format!("namespace {}", namespace(&schedule.metadata))
     };
     let repository = if spec.repository.is_empty() { "the configured repository" } else { &spec.repository };
+    let note = if pace::is_paced(schedule) { " (every hour, or less often if they are slow)" } else { "" };
     writeln!(out, "Plan:");
     writeln!(
         out,
-        "  backups of {contents} to {repository} at '{}' in time zone {}, keeping {}",
+        "  backups of {contents} to {repository} at '{}' in time zone {}{note}, keeping {}",
         spec.schedule,
         spec.time_zone.as_deref().unwrap_or("UTC"),
         format_retention(&schedule.retention())
     );
     let sizes = measured_sizes(scope).await;
-    if let Some(rehearsals) = describe_rehearsals(schedule, &sizes) {
+    let known = scope.repositories().await.ok().flatten().unwrap_or_default();
+    let found = known.iter().find(|one| spec.repository.is_empty() || one.matches(&spec.repository));
+    let is_remote =
+        is_folder(found.map_or(&spec.repository, |found| &found.spec.url)).is_ok_and(|is_folder| !is_folder);
+    if let Some(rehearsals) = describe_rehearsals(schedule, &sizes, is_remote) {
         writeln!(out, "  {rehearsals}");
     }
     for line in describe_snapshots(world, workloads) {

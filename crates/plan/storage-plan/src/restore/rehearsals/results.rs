@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use plan_core::World;
+use jiff::Timestamp;
 use plan_core::workload::{Workload, WorkloadRef};
+use plan_core::{World, pods};
 
 use crate::restore::{Restore, RestorePhase};
 
@@ -26,7 +27,29 @@ pub(in crate::restore) fn is_repeated(world: &World, restore: &Restore) -> bool 
             && !other.spec.dry_run
     });
     let repeated: BTreeSet<_> = later.flat_map(|other| workloads(other)).collect();
-    !repeated.is_empty() && workloads(restore).all(|workload| repeated.contains(&workload))
+    !repeated.is_empty()
+        && workloads(restore).all(|workload| repeated.contains(&workload) || has_passed(restore, workload))
+}
+
+/// Returns whether a workload has passed a finished rehearsal, even if another has failed it.
+pub fn has_passed(restore: &Restore, workload: WorkloadRef<'_>) -> bool {
+    restore.status.phase == RestorePhase::Completed
+        || restore.status.passed.iter().any(|entry| WorkloadRef::parse(entry) == Some(workload))
+}
+
+/// Returns the value of `status.passed` for a failed rehearsal whose copy still exists.
+pub fn passed(world: &World, restore: &Restore, now: Timestamp) -> Vec<String> {
+    let Some(rehearsal) = &restore.spec.rehearsal else { return Vec::new() };
+    let seconds = i32::try_from(rehearsal.min_ready_seconds.unwrap_or(0)).unwrap_or(i32::MAX);
+    let ns = restore.target_namespace();
+    // The command has not tested the first one.
+    let untested = workloads(restore).skip(usize::from(!rehearsal.command.is_empty()));
+    let ready = untested.filter_map(|one| Workload::find(world, &ns, one)).filter(|copy| {
+        copy.replicas() > 0
+            && copy.is_ready()
+            && copy.pods(world).into_iter().all(|pod| pods::is_available(pod, seconds, now))
+    });
+    ready.map(|copy| copy.reference().argument()).collect()
 }
 
 /// Returns the finished rehearsals to delete.

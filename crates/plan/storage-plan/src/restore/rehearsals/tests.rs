@@ -15,6 +15,7 @@ struct Cluster {
     schedule: Value,
     restores: BTreeMap<String, Value>,
     now: Timestamp,
+    url: &'static str,
 }
 
 impl Cluster {
@@ -24,7 +25,13 @@ impl Cluster {
             "spec": {"allNamespaces": true, "protection": {"rehearsalBudget": budget}},
             "status": {"protected": Vec::from_iter(sizes.iter().map(entry))}});
         let now = "2026-01-01T04:00:00Z".parse().unwrap();
-        Self { sizes: sizes.iter().copied().collect(), schedule, restores: BTreeMap::new(), now }
+        Self {
+            sizes: sizes.iter().copied().collect(),
+            schedule,
+            restores: BTreeMap::new(),
+            now,
+            url: "/backups",
+        }
     }
 
     /// Returns the objects after today's backup.
@@ -46,8 +53,9 @@ impl Cluster {
         }
         let owner = json!({"apiVersion": API_VERSION, "kind": "BackupSchedule", "name": "protect", "uid": "s", "controller": true});
         let meta = json!({"name": id, "namespace": SYSTEM_NAMESPACE, "ownerReferences": [owner]});
-        let status = json!({"phase": "Completed", "id": id, "size": sizes.values().sum::<u64>(), "volumeSizes": sizes});
+        let status = json!({"phase": "Completed", "id": id, "repository": "r", "size": sizes.values().sum::<u64>(), "volumeSizes": sizes});
         add((API_VERSION, "Backup"), json!({"metadata": meta, "status": status}));
+        add((API_VERSION, "BackupRepository"), json!({"metadata": {"name": "r"}, "spec": {"url": self.url}}));
         add((API_VERSION, "BackupSchedule"), self.schedule.clone());
         for restore in self.restores.values() {
             add((API_VERSION, "Restore"), restore.clone());
@@ -107,6 +115,36 @@ fn default_budget_rehearses_all_data_once_a_month_for_a_year() {
         assert_eq!(cluster.restores.len(), 3);
     }
     assert_eq!(Cluster::new(&[("a", 1), ("b", 1)], None).nights(6), "ababab");
+}
+
+#[test]
+fn remote_repository_gets_half_of_the_budget_and_still_rehearses_everything() {
+    let mut cluster = Cluster::new(&[("a", 1), ("b", 545), ("c", 4)], None);
+    cluster.url = "s3://acme/backups";
+    let year: String =
+        [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31].map(|days| cluster.nights(days)).concat();
+    let count = |namespace: &str| year.matches(namespace).count() as u64;
+    assert!(["a", "b", "c"].into_iter().all(|namespace| count(namespace) >= 5), "{year}");
+    // The last rehearsal of b takes from the next year's first month.
+    assert!(count("a") + 545 * count("b") + 4 * count("c") <= 13 * 275, "{year}");
+
+    let mut cluster = Cluster::new(&[("a", 6)], Some("12Gi"));
+    cluster.url = "s3://acme/backups";
+    assert_eq!(cluster.nights(3), "aa-");
+}
+
+#[test]
+fn workload_that_has_passed_a_failed_rehearsal_need_not_be_repeated() {
+    let mut cluster = Cluster::new(&[("a", 1)], None);
+    cluster.night("Failed");
+    let failed = cluster.restores.values_mut().next().unwrap();
+    failed["spec"]["only"] = json!(["sts/db", "deploy/web"]);
+    failed["status"]["passed"] = json!(["sts/db"]);
+    assert_eq!(cluster.failures(), "a");
+    let manual = json!({"metadata": {"name": "manual", "namespace": "a", "creationTimestamp": cluster.now},
+        "spec": {"only": ["deploy/web"], "rehearsal": {}}, "status": {"phase": "Completed"}});
+    cluster.restores.insert("manual".to_owned(), manual);
+    assert_eq!(cluster.failures(), "");
 }
 
 #[test]
