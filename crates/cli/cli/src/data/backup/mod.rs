@@ -9,6 +9,7 @@ mod maintenance;
 pub(crate) mod output;
 mod password;
 pub(super) mod registration;
+mod report;
 pub(super) mod schedule;
 pub(crate) mod selective;
 pub(super) mod storage;
@@ -42,6 +43,8 @@ enum BackupCommand {
     Schedule(schedule::Args),
     /// List backups
     Ls(maintenance::ListArgs),
+    /// Show each workload's backups, verifications and rehearsals over a period, and the age of its oldest data
+    Report(report::Args),
     /// Read all backups back and check them
     Verify(RepositoryArgs),
     /// Remove this cluster's old backups, and the data that no other backup uses
@@ -133,6 +136,7 @@ impl Backup {
             BackupCommand::Create(args) => create::run(args, env).await,
             BackupCommand::Schedule(args) => schedule::run(args, env).await,
             BackupCommand::Ls(args) => maintenance::list(args, env).await,
+            BackupCommand::Report(args) => report::run(args, env).await,
             BackupCommand::Verify(args) => maintenance::verify(args, env).await,
             BackupCommand::Prune(args) => maintenance::prune(args, env).await,
             BackupCommand::Confirm(flags) => confirm::run(flags, env).await,
