@@ -13,7 +13,7 @@ use super::reasons::{DAMAGED, FAILED, IN_PROGRESS};
 use crate::backup::recovery::TEMPORARY_ANNOTATION;
 use crate::backup::schedule::is_dated_ahead;
 use crate::backup::{
-    API_VERSION, BackupSchedule, Phase, SCHEDULE_LABEL, SYSTEM_NAMESPACE, USER, resolve_repository,
+    API_VERSION, BackupSchedule, Phase, SCHEDULE_LABEL, SYSTEM_NAMESPACE, USER, pace, resolve_repository,
 };
 use crate::clock::{is_future, was_written_before};
 
@@ -138,9 +138,18 @@ fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<
         .owned_by(meta)
         .filter(|backup| matches!(backup.status.phase, Phase::Completed | Phase::Partial))
         .filter(|backup| !is_dated_ahead(world, backup, now));
-    let latest = name(&stored.max_by_key(|backup| backup.finished_at())?.metadata);
+    let newest = stored.max_by_key(|backup| backup.finished_at())?;
+    let latest = name(&newest.metadata);
+    let ended =
+        runs().filter(|run| ran_to_end(run)).filter_map(|run| run.metadata.creation_timestamp.as_ref());
+    let is_due = pace::is_followed(
+        schedule,
+        newest,
+        ended.map(|time| time.0).filter(|time| !is_future(*time, now)).max(),
+        now,
+    );
     if spec.verify == Some(false) {
-        return prune(latest);
+        return prune(latest).filter(|_| is_due);
     }
     let is_past = |run: &BackupMaintenance| !finished_at(run).is_some_and(|(time, _)| is_future(time, now));
     let verifications = || runs().filter(|run| run.spec.verify.is_some() && is_past(run));
@@ -149,7 +158,7 @@ fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<
         let starts =
             verifications().filter(|run| ran_to_end(run)).filter_map(|run| run.status.start_time.as_ref());
         let since = starts.chain(&meta.creation_timestamp).filter(|time| !is_future(time.0, now)).max();
-        object(latest, "verify", json!({"since": since}))
+        object(latest, "verify", json!({"since": since})).filter(|_| is_due)
     })
 }
 
