@@ -7,7 +7,7 @@ mod stock;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::Value;
 
-use crate::harness::{Stead, poll, until};
+use crate::harness::{Stead, poll};
 
 /// All kinds that the role `edit` can read and that could repeat a value.
 const READABLE: &str = "secrets,configmaps,pods,statefulsets,deployments,replicasets,controllerrevisions,cronjobs,\
@@ -48,10 +48,12 @@ fn readable_objects(user: &Stead) -> String {
 
 /// Waits until no namespace, volume or entry of the trash is left of any branch.
 fn assert_removed(stead: &Stead, name: &str) {
-    until("the branch's namespaces and volumes are gone", || {
-        let left = [stead.run("get namespaces -o name"), stead.run("get pv"), stead.run("volume ls -o json")]
-            .concat();
+    poll(|| {
         let trash = std::fs::read_dir(stead.dir().join("volumes/.trash")).into_iter().flatten();
-        !left.contains(name) && !left.contains("branch-") && trash.count() == 0
+        let trash = Vec::from_iter(trash.map(|entry| entry.unwrap().file_name()));
+        let left =
+            ["get namespaces -o name", "get pv", "volume ls -o json"].map(|line| stead.run(line)).concat();
+        let is_removed = !left.contains(name) && !left.contains("branch-") && trash.is_empty();
+        is_removed.then_some(()).ok_or_else(|| format!("the branch is not removed: {left}\ntrash: {trash:?}"))
     });
 }

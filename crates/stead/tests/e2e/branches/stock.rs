@@ -139,7 +139,11 @@ fn branch_has_its_own_passwords_keeps_its_edits_and_leaves_nothing() {
 
     ci.run(&query(PASSWORD, "insert into rows values (3)"));
     ci.run(r#"patch branch shop-pr --type merge -p '{"spec": {"refresh": 7}}'"#);
-    until("the refresh has begun", || ci.field("branch/shop-pr", ".status.observedRefresh") == "7");
+    // An interrupted snapshot of the source may go to the trash, which must be empty at the end.
+    until("the refresh has its snapshots", || {
+        let state = ci.run("get branch/shop-pr -o jsonpath={.status.observedRefresh}{.status.phase}");
+        state.starts_with('7') && !["7Pending", "7Snapshotting"].contains(&&*state)
+    });
     stead.kill();
     stead.up();
     ci.wait("condition=Complete", "branch/shop-pr");
