@@ -55,7 +55,8 @@ fn skipped_hours_of_slow_backups_are_not_due() {
     let made = run.advance(DAY).split(' ').count();
     let counted = counts(&run, 9);
     assert!(made < 15, "{made}");
-    assert_eq!((counted.due as usize, counted.made as usize, counted.missed), (made - 1, made, 0));
+    // The first backup and that of the new volume have no scheduled time.
+    assert_eq!((counted.due as usize, counted.made as usize, counted.missed), (made - 2, made, 0));
 }
 
 #[test]
