@@ -1,5 +1,6 @@
 //! The Backup and BackupSchedule kinds.
 
+pub mod excluded_paths;
 pub mod gaps;
 mod progress;
 mod protection;

@@ -287,6 +287,9 @@ pub struct RestoredVolume {
     /// The node that has that data.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub node: String,
+    /// The paths that the backup excludes. A restore in place and its undo leave them as they are.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_paths: Vec<String>,
 }
 
 crate::resource!(Restore, NamespaceResourceScope, "restores");

@@ -7,6 +7,7 @@ pub mod check;
 pub mod checkpoints;
 pub mod coverage;
 pub mod csi;
+pub mod exclusion;
 mod history;
 mod host_path;
 pub mod maintenance;
