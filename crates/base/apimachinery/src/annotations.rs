@@ -18,6 +18,8 @@ pub const SNAPSHOT_BEFORE_UPDATE: &str = "stead.dev/snapshot-before-update";
 pub const SKIP_SNAPSHOT: &str = "stead.dev/skip-snapshot";
 /// On a PVC, PV or VolumeSnapshot: `true` omits its data from backups.
 pub const EXCLUDE_FROM_BACKUP: &str = "stead.dev/exclude-from-backup";
+/// On a PVC: the files and directories that backups omit, separated by commas.
+pub const EXCLUDE_PATHS_FROM_BACKUP: &str = "stead.dev/exclude-paths-from-backup";
 /// On a PVC: `true` takes it out of the consistency group of the pods that mount it.
 pub const STANDALONE: &str = "stead.dev/standalone";
 /// On a pod: `true` hides the sockets and pipes in its `hostPath` volumes, and makes those volumes read-only.

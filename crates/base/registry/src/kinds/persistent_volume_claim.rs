@@ -10,6 +10,7 @@ use apimachinery::quantity::Quantity;
 use apimachinery::status::Status;
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use stead_api::backup::excluded_paths;
 
 use crate::bootstrap::DEFAULT_CLASS_ANNOTATION;
 use crate::check::{self, ErrorList, Errors};
@@ -92,6 +93,7 @@ impl Strategy for Rules {
         let mut errors = Errors::new();
         validate_spec(&mut errors, &Path::new("spec"), &claim["spec"]);
         validate_growth_limit(&mut errors, &Path::new("metadata"), claim);
+        validate_excluded_paths(&mut errors, &Path::new("metadata"), claim);
         errors
     }
 
@@ -248,6 +250,23 @@ pub(crate) fn validate_growth_limit(errors: &mut Errors, metadata: &Path, object
         let detail = "must be a size of at least 1Mi, such as 100Gi; omit it to disable automatic growth";
         errors.add(FieldError::invalid(&metadata.child("annotations").key(GROW_UP_TO), limit, detail));
     }
+}
+
+/// Validates the excluded paths of a PVC or of its template, whose metadata is at `metadata`.
+pub(crate) fn validate_excluded_paths(errors: &mut Errors, metadata: &Path, claim: &Value) {
+    let Some(value) = claim.annotation(excluded_paths::ANNOTATION) else { return };
+    let detail = match excluded_paths::parse(value) {
+        Err(detail) => detail,
+        Ok(paths) if !paths.is_empty() && claim["spec"]["volumeMode"] == "Block" => {
+            "a block volume has no paths: remove the annotation".to_owned()
+        }
+        Ok(_) => return,
+    };
+    errors.add(FieldError::invalid(
+        &metadata.child("annotations").key(excluded_paths::ANNOTATION),
+        value,
+        detail,
+    ));
 }
 
 /// Mirrors `dataSource` and `dataSourceRef` into each other where possible (upstream: `NormalizeDataSources`).

@@ -148,6 +148,7 @@ impl Strategy for Rules {
         for (i, template) in items(&spec["volumeClaimTemplates"]).iter().enumerate() {
             let metadata = path.child("volumeClaimTemplates").index(i).child("metadata");
             persistent_volume_claim::validate_growth_limit(&mut errors, &metadata, template);
+            persistent_volume_claim::validate_excluded_paths(&mut errors, &metadata, template);
         }
         errors
     }

@@ -1,5 +1,11 @@
 plural: persistentvolumeclaims
 made:
+- when: {metadata: {annotations: {stead.dev/exclude-paths-from-backup: "/cache, media/thumbnails"}}}
+  then: []
+- when: {metadata: {annotations: {stead.dev/exclude-paths-from-backup: "cache,*.tmp"}}}
+  then: ['metadata.annotations[stead.dev/exclude-paths-from-backup]: Invalid value: "cache,*.tmp": "*.tmp" must not be a pattern: name the file or directory itself']
+- when: {metadata: {annotations: {stead.dev/exclude-paths-from-backup: cache}}, spec: {volumeMode: Block}}
+  then: ['metadata.annotations[stead.dev/exclude-paths-from-backup]: Invalid value: "cache": a block volume has no paths: remove the annotation']
 - when: {spec: {accessModes: null, resources: null}}
   then:
   - "spec.accessModes: Required value: at least 1 access mode is required"

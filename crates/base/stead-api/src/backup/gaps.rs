@@ -27,13 +27,14 @@ impl GapKind {
     }
 }
 
-/// A volume or a snapshot whose data is not in a backup.
+/// A volume, a snapshot or a path whose data is not in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Gap {
     /// `missing`, which makes the backup partial, or `skipped`.
     pub kind: GapKind,
-    /// `NAMESPACE/NAME` of a PVC, `pv:NAME`, or `KIND:NAMESPACE/NAME` of a snapshot, a workload or a pod.
+    /// `NAMESPACE/NAME` of a PVC, `NAMESPACE/NAME:/PATH`, `pv:NAME`, or `KIND:NAMESPACE/NAME` of a snapshot, a workload
+    /// or a pod.
     pub name: String,
     /// The name of the PV or of the snapshot's data.
     pub volume: String,
@@ -44,6 +45,17 @@ pub struct Gap {
 }
 
 impl Gap {
+    /// Returns the gap for an excluded path of the PVC `NAMESPACE/NAME`. It names no volume, because that is stored.
+    pub fn of_path(claim: &str, path: &str) -> Self {
+        let reason = "the PVC's annotation excludes this path".to_owned();
+        Self { kind: GapKind::Skipped, name: format!("{claim}:/{path}"), reason, ..Self::default() }
+    }
+
+    /// Returns whether this is an excluded path of the PVC `NAMESPACE/NAME`.
+    pub fn is_path_of(&self, claim: &str) -> bool {
+        self.name.strip_prefix(claim).is_some_and(|rest| rest.starts_with(":/"))
+    }
+
     /// Returns the restic tag that records this gap.
     pub fn tag(&self) -> String {
         format!("{}-data={}", self.kind.as_str(), self.name)
@@ -52,7 +64,8 @@ impl Gap {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (kind, name) = self.name.split_once(':').unwrap_or(("PVC", &self.name));
+        let prefixed = self.name.split_once(':').filter(|(kind, _)| !kind.contains('/'));
+        let (kind, name) = prefixed.unwrap_or(("PVC", &self.name));
         write!(f, "{}: {kind} {name} ({})", self.kind.as_str(), self.reason)
     }
 }
