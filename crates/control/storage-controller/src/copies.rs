@@ -217,7 +217,10 @@ async fn in_repository(
             }
             let cluster = (!is_own).then(|| backup.origin().cluster.unwrap_or_default());
             let found = catalog.volumes_of(backup)?.into_iter().filter(|stored| stored.namespace == wanted);
-            for StoredVolume { volume, namespace, claim, version, is_group_partial, .. } in found {
+            for StoredVolume {
+                volume, namespace, claim, version, is_group_partial, excluded_paths, ..
+            } in found
+            {
                 let name = backup.id.clone();
                 let copy = StoredCopy {
                     role: Role::Backup,
@@ -229,7 +232,12 @@ async fn in_repository(
                     deleted_claim: None,
                 };
                 let listed = ListedCopy::new(location.clone(), copy);
-                copies.push(ListedCopy { is_group_partial, cluster: cluster.clone(), ..listed });
+                copies.push(ListedCopy {
+                    is_group_partial,
+                    excluded_paths,
+                    cluster: cluster.clone(),
+                    ..listed
+                });
             }
         }
         Ok(copies)

@@ -9,7 +9,7 @@ use plan_core::objects::{name, namespace};
 use plan_core::storage::matching::volume_of;
 use plan_core::workload::{Workload, WorkloadRef};
 use storage_plan::backup::coverage::{Catalog, Coverage, Problem, Reason};
-use storage_plan::backup::{BackupSchedule, selection, site};
+use storage_plan::backup::{BackupSchedule, exclusion, selection, site};
 use storage_plan::protection::{OtherData, has_own_replication, protects, selects};
 
 use super::Category::{Advice, Unprotected};
@@ -50,6 +50,11 @@ pub(super) fn findings(
         if volume_of(world, claim).is_none() || selection::is_excluded(world, claim) {
             continue;
         }
+        findings.extend(exclusion::problem(claim).map(|message| {
+            let ns = namespace(&claim.metadata);
+            let object = format!("pvc/{}", name(&claim.metadata));
+            Finding::new(Advice, message, &format!("edit {object}{}", namespace_flag(ns))).about(ns, object)
+        }));
         if let Some(Err(gap)) = selection::claim_source(world, claim) {
             let finding = Finding::new(
                 Unprotected,

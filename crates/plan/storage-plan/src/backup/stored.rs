@@ -6,6 +6,7 @@ use plan_core::workload::Workload;
 use plan_core::{Key, ObjectRef, World};
 use serde::{Deserialize, Serialize};
 
+use super::excluded_paths;
 use super::gaps::{Gap, GapKind};
 use super::selection::Source;
 use crate::copies::{Version, compare, in_order};
@@ -40,6 +41,9 @@ pub struct StoredVolume {
     /// The directory of a `local` or CSI volume. Backups of 0.2.0 lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<Root>,
+    /// The paths that the PVC's annotation has excluded from this copy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_paths: Vec<String>,
 }
 
 /// The top directory of a volume that stead did not provision.
@@ -94,6 +98,15 @@ impl StoredVolume {
             && compare(&self.version, &other.version).covers()
             && (!self.is_group_partial || other.is_group_partial)
             && (!self.is_blank || other.is_blank)
+            && self
+                .excluded_paths
+                .iter()
+                .all(|path| excluded_paths::contains(&other.excluded_paths, path.as_bytes()))
+    }
+
+    /// Returns a gap for each excluded path.
+    pub fn excluded_gaps(&self) -> impl Iterator<Item = Gap> {
+        self.excluded_paths.iter().map(|path| Gap::of_path(&self.label(), path))
     }
 
     /// Checks that this copy was read from the same storage as the previous one.
@@ -219,6 +232,19 @@ mod tests {
         assert!(!copy("new", second).covers(&old));
         let series = [[old], [copy("old", restored)]];
         assert_eq!(newest_first(vec![0, 1], |index| &series[*index]), [1, 0]);
+    }
+
+    #[test]
+    fn copy_without_a_path_does_not_replace_the_last_one_that_has_it() {
+        let copy = |second, paths: &str| StoredVolume {
+            version: Version { time: jiff::Timestamp::from_second(second).unwrap(), ..Version::default() },
+            excluded_paths: excluded_paths::parse(paths).unwrap(),
+            ..StoredVolume::default()
+        };
+        let copies =
+            [copy(5, "a"), copy(4, "a,b"), copy(3, "a/x"), copy(2, ""), copy(1, "")].map(|copy| [copy]);
+        let series = Vec::from_iter(copies.iter().enumerate().map(|(index, copy)| (&copy[..], index == 0)));
+        assert_eq!(Vec::from_iter(irreplaceable(&series).iter().map(Vec::len)), [0, 0, 1, 1, 0]);
     }
 
     #[test]

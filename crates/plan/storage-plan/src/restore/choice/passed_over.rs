@@ -4,6 +4,7 @@ use plan_core::World;
 use plan_core::objects::namespace;
 
 use super::{State, Subject};
+use crate::backup::excluded_paths;
 use crate::copies::order;
 use crate::restore::CopyKind;
 use crate::restore::hazards::{self, Hazard, NEWER_COPY};
@@ -17,7 +18,24 @@ pub(super) fn describe(subject: &Subject, states: &[State], chosen: Option<&Stat
             named.push(state);
         }
     }
-    named.into_iter().map(|state| warning(subject, state, chosen)).collect()
+    let warnings = named.into_iter().map(|state| warning(subject, state, chosen));
+    warnings.chain(chosen.into_iter().flat_map(|chosen| with_excluded_paths(states, chosen))).collect()
+}
+
+/// Names the newest copy of each PVC that has the paths which `chosen` excludes.
+fn with_excluded_paths(states: &[State], chosen: &State) -> Vec<String> {
+    let lacking = chosen.copies.iter().filter(|(_, item)| !item.excluded_paths.is_empty());
+    let warnings = lacking.filter_map(|(claim, item)| {
+        let has_all = |state: &&State| state.copies.get(claim).is_some_and(|item| item.excluded_paths.is_empty());
+        let is_readable = |state: &&State| state.is_proposable() && state.kind != CopyKind::Standby;
+        let fuller = states.iter().filter(is_readable).filter(|state| state.standing == chosen.standing).find(has_all)?;
+        Some(format!(
+            "{fuller} has {} of pvc/{claim}, which {chosen} excludes: to restore files from it, use --path with --from {}",
+            excluded_paths::list(&item.excluded_paths),
+            fuller.name
+        ))
+    });
+    warnings.collect()
 }
 
 /// Returns a warning for each node and repository that did not respond.
