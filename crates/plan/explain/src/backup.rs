@@ -1,16 +1,17 @@
 //! Explains backups, and adds their state to the explanation of a workload.
 
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use plan_core::cause::BackupWait;
 use plan_core::cause::Sentence::{self, Clause, Predicate};
 use plan_core::nodes::is_ready;
-use plan_core::objects::{is_terminating, label};
+use plan_core::objects::{is_terminating, label, name};
 use plan_core::recovery::CONFIRM_REPLACEMENT;
 use plan_core::snapshots::MANAGED_BY;
 use plan_core::workload::Workload;
 use plan_core::{Key, Object, Planner};
 use storage_plan::backup::coverage::{self, Catalog, Coverage, Problem, UsableBackup};
 use storage_plan::backup::maintenance::MaintenanceExt;
-use storage_plan::backup::{BackupExt, BackupSchedulePlanner};
+use storage_plan::backup::{BackupExt, BackupSchedulePlanner, excluded_paths, exclusion, selection};
 use storage_plan::operation::Reason;
 
 use super::fix::shell_quote;
@@ -141,7 +142,19 @@ impl Explainer<'_> {
     /// Returns the last complete backup of a workload, and the problems of the backups that cover it.
     pub(crate) fn backups_of(&mut self, workload: Workload<'_>) -> Vec<Cause> {
         let last = self.last_backup(&Catalog::new(self.world, self.now), workload);
-        self.with_backup_problems(workload.namespace(), last)
+        let mut causes = self.with_backup_problems(workload.namespace(), last);
+        causes.extend(workload.claims(self.world).filter_map(|claim| self.excluded_paths(claim)));
+        causes
+    }
+
+    /// Lists the paths of a PVC that backups exclude, or explains why they do not.
+    pub(crate) fn excluded_paths(&self, claim: &PersistentVolumeClaim) -> Option<Cause> {
+        let paths = exclusion::requested(claim);
+        let excluded =
+            || (!paths.is_empty()).then(|| format!("backups exclude {}", excluded_paths::list(&paths)));
+        let text = exclusion::problem(claim).or_else(excluded)?;
+        let has_backups = !selection::is_excluded(self.world, claim);
+        has_backups.then(|| Cause::healthy(format!("pvc/{}: {text}", name(&claim.metadata))))
     }
 
     pub(crate) fn with_backup_problems(&mut self, namespace: &str, last: Option<Cause>) -> Vec<Cause> {

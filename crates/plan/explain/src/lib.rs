@@ -144,6 +144,8 @@ pub fn explain(
                 chain.causes.extend(changed_config::changed_config(world, workload));
                 chain.causes.extend(explainer.backups_of(workload));
             }
+            let claim = world.claims.get(namespace, name).filter(|_| kind == "PersistentVolumeClaim");
+            chain.causes.extend(claim.and_then(|claim| explainer.excluded_paths(claim)));
             chain
         }
         None => Chain {

@@ -193,6 +193,12 @@ impl Recovery {
                 restored_on: is_local.then(|| self.nodes.local.clone()),
                 ..placement::Recovered::default()
             };
+            let claim = &volume["spec"]["claimRef"];
+            let claim = format!("{}/{}", text(&claim["namespace"]), text(&claim["name"]));
+            if self.gaps.iter().any(|gap| gap.is_path_of(&claim)) {
+                let backup = json!(recovered.backup).to_string();
+                volume["metadata"]["annotations"][placement::RESTORED_WITHOUT_PATHS] = backup.into();
+            }
             placement::mark_recovered(volume, recovered, compares);
         }
     }

@@ -40,6 +40,9 @@ pub struct ListedCopy {
     /// Whether its disk rejects all writes.
     #[serde(default, rename = "isOnFailedDisk", skip_serializing_if = "std::ops::Not::not")]
     pub is_on_failed_disk: bool,
+    /// The paths that its backup excludes.
+    #[serde(default, rename = "excludedPaths", skip_serializing_if = "Vec::is_empty")]
+    pub excluded_paths: Vec<String>,
 }
 
 impl ListedCopy {
@@ -53,6 +56,7 @@ impl ListedCopy {
             cluster: None,
             is_released: false,
             is_on_failed_disk: false,
+            excluded_paths: Vec::new(),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Only names decide, because the content of the files may be what is damaged. Paths are normal, and relative to the
 //! root of a volume.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 
 /// An engine that keeps its data in one directory.
@@ -211,6 +211,20 @@ impl Databases {
             }
         }
         found
+    }
+
+    /// Finds the databases that the entries of one directory reveal: the directory itself, or files in it.
+    pub fn in_directory(dir: &[u8], entries: &HashMap<&[u8], FileType>) -> Self {
+        let lookup = |path: &[u8]| match path.strip_prefix(dir)? {
+            [] => Some(FileType::Directory),
+            rest => entries.get(if dir.is_empty() { rest } else { rest.strip_prefix(b"/")? }).copied(),
+        };
+        let is_log = |name: &[u8]| COMPANIONS.iter().any(|(suffix, _)| name.ends_with(suffix.as_bytes()));
+        let logs = entries.keys().filter(|name| is_log(name));
+        let logs = Vec::from_iter(
+            logs.map(|name| if dir.is_empty() { name.to_vec() } else { [dir, name].join(&b'/') }),
+        );
+        Self::find(logs.iter().map(Vec::as_slice).chain([dir]), &lookup)
     }
 
     /// Returns the database whose data includes a path.

@@ -49,7 +49,7 @@ pub use location::{
     mark_unverified, moved_annotations,
 };
 pub(crate) use location::{clear_unsettled, mark_recovered, stop_annotations};
-pub use newest::{History, preserve_replica};
+pub use newest::{History, RESTORED_WITHOUT_PATHS, preserve_replica};
 pub use obstacle::{Obstacle, diverged_nodes};
 pub use recovered::{Newest, Recovered};
 pub use repair::{Repair, commit_interrupted, next_repair};

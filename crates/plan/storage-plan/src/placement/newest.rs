@@ -4,12 +4,16 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::World;
-use plan_core::objects::name;
+use plan_core::objects::{annotation, name};
 use serde::{Deserialize, Serialize};
 
 use super::reverts::{SyncMarks, replaced_reverted_to, reverted_to};
 use super::{Copies, DiskStep, LocalCopy, Location, Placement, home};
 use crate::copies::{CopyName, Lineage, Origin, Position, StoredCopy, Version, compare, from_nanoseconds};
+
+/// The annotation of a PV that was restored from a backup with excluded paths, with that backup's [`Version`] as JSON.
+/// The volume follows the copies from before that backup, but may lack those paths.
+pub const RESTORED_WITHOUT_PATHS: &str = "stead.dev/restored-without-paths";
 
 /// The versions of a node's copies of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -105,7 +109,10 @@ impl Leftover<'_> {
             return false;
         }
         let mut replaced = live.history.trash.iter().filter(|entry| entry.is_replaced());
-        self.is_in(&current) || replaced.any(|entry| self.is_in(&entry.version))
+        let backup = annotation(&volume.metadata, RESTORED_WITHOUT_PATHS);
+        let backup = backup.and_then(|backup| serde_json::from_str::<Version>(backup).ok());
+        let may_have_more = backup.is_some_and(|backup| compare(&backup, &own).covers());
+        (self.is_in(&current) && !may_have_more) || replaced.any(|entry| self.is_in(&entry.version))
     }
 
     /// Returns whether a node has all its writes, for a volume without a PV: in the volume itself, or in the trash

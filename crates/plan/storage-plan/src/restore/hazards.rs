@@ -17,6 +17,7 @@ pub use stead_api::change::{ChangePlan, Hazard};
 
 use super::check::Selected;
 use super::{Restore, RestoreSpec};
+use crate::backup::excluded_paths;
 use crate::failover::{promotes, replication_warning};
 use crate::volume_move::VolumeMoveSpec;
 pub use versions::{
@@ -95,10 +96,16 @@ pub fn plan(restore: &Restore) -> ChangePlan {
     let mut plan = ChangePlan { hazards: status.hazards.clone(), ..ChangePlan::default() };
     for volume in &status.volumes {
         let replaced = "its pods are stopped, and its current data moves to the trash";
-        plan.add_effect(
-            format!("pvc/{}", volume.claim),
-            if volume.had_data { replaced } else { "new volume" },
-        );
+        let effect = match (volume.had_data, &*excluded_paths::list(&volume.excluded_paths)) {
+            (true, "") => replaced.to_owned(),
+            (false, "") => "new volume".to_owned(),
+            (true, paths) if !restore.is_copy() => {
+                format!("{replaced}; excluded from the backup and left alone: {paths}")
+            }
+            (true, paths) => format!("{replaced}; excluded from the backup: {paths}"),
+            (false, paths) => format!("new volume; excluded from the backup: {paths}"),
+        };
+        plan.add_effect(format!("pvc/{}", volume.claim), effect);
     }
     for object in &status.reverted {
         plan.add_effect(object, "reverted");

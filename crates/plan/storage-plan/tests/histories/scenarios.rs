@@ -33,6 +33,21 @@ fn time_of(model: &Model, state: &str) -> Option<Timestamp> {
 }
 
 #[test]
+fn older_copy_that_has_the_paths_which_the_backup_excludes_is_named() {
+    let mut subject = Model::after(1, &[Snapshot, BackUp]).subject().unwrap();
+    assert_eq!(choose(&subject, &Request::default()).warnings, [""; 0]);
+    let copies = subject.claims.values_mut().flat_map(|claim| &mut claim.list.items);
+    copies
+        .filter(|item| item.copy.role == Role::Backup)
+        .for_each(|item| item.excluded_paths = vec!["cache".to_owned()]);
+    let warnings = choose(&subject, &Request::default()).warnings.concat();
+    assert!(
+        warnings.starts_with("snapshot s") && warnings.contains("has /cache of pvc/data-db-0"),
+        "{warnings}"
+    );
+}
+
+#[test]
 fn rebuilt_replica_does_not_stand_for_its_set() {
     assert_eq!(proposal(&Model::after(2, &[Snapshot, Rebuild(0)])), "s003, not pv001");
     assert_eq!(proposal(&Model::after(2, &[Snapshot, Rebuild(0), Snapshot])), "s005, not pv001");

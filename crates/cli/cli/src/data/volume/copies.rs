@@ -4,7 +4,7 @@ use anyhow::{Result, bail};
 use http::Method;
 use serde::Deserialize;
 use serde_json::Value;
-use storage_plan::backup::API_VERSION;
+use storage_plan::backup::{API_VERSION, excluded_paths};
 use storage_plan::copies::Relation;
 use storage_plan::copies::list::{CopyList, ListedCopy};
 
@@ -55,12 +55,16 @@ pub(super) async fn run(session: &Session, CopiesArgs { claim, output }: &Copies
     Ok(())
 }
 
-fn row(ListedCopy { location, relation, copy, .. }: ListedCopy) -> Vec<String> {
+fn row(ListedCopy { location, relation, copy, excluded_paths: excluded, .. }: ListedCopy) -> Vec<String> {
     let state = match relation {
         Relation::Same | Relation::Newer => "newest",
         Relation::Older => "older",
         Relation::Diverged => "diverged",
     };
     let time = stead_console::local_times(&copy.version.time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string());
-    vec![format!("{:?}", copy.role).to_lowercase(), state.to_owned(), time, location, copy.name]
+    let name = match excluded.is_empty() {
+        true => copy.name,
+        false => format!("{} (without {})", copy.name, excluded_paths::list(&excluded)),
+    };
+    vec![format!("{:?}", copy.role).to_lowercase(), state.to_owned(), time, location, name]
 }

@@ -107,7 +107,8 @@ impl Assembly {
             self.dropped.insert(bound);
         }
         self.put(&[claim, volume]);
-        self.gaps.retain(|gap| gap.name != copy.label());
+        self.gaps.retain(|gap| gap.name != copy.label() && !gap.is_path_of(&copy.label()));
+        self.gaps.extend(copy.excluded_gaps());
         self.open.remove(&copy.label());
         self.sources.insert(copy.volume.clone(), backup.to_owned());
     }

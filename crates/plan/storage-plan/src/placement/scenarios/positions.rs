@@ -68,6 +68,20 @@ fn recovery_ranks_the_backup_and_the_standby_whatever_their_times() {
 }
 
 #[test]
+fn standby_from_before_a_backup_with_excluded_paths_is_set_aside() {
+    let backup = json!(Version { position: Some(capture(7)), ..recovered().backup }).to_string();
+    let mut world = recovering(Some("a"));
+    annotate(&mut world, &VOLUMES, RESTORED_WITHOUT_PATHS, &backup);
+    let live = volume(capture(7).child(2).at(9));
+    for (position, is_redundant) in [(capture(6), false), (capture(7).child(2).at(8), true)] {
+        let standby = replica(200, position);
+        let leftover = newest::Leftover::Replica(&standby);
+        assert_eq!(leftover.is_redundant(world.volumes.get("", VOLUMES[0]).unwrap(), &live), is_redundant);
+    }
+    check(world, Some(&restored()), [Some(&replica(200, capture(6))); 2], "SetAside");
+}
+
+#[test]
 fn one_choice_between_diverged_copies_holds_for_all_volumes_of_the_pod() {
     let diverged = replica(200, capture(5).child(3).at(9));
     for (key, value, expected) in [
