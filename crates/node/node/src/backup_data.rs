@@ -103,6 +103,10 @@ impl NodeStorage for Storage {
         Ok(ImportedImages { refs: serde_json::from_slice(&refs).map_err(Error::node)?, paths })
     }
 
+    fn exclusion(&self) -> restic_repo::remote::Exclude {
+        volumes::exclude_paths
+    }
+
     fn open_snapshot(&self, source: &Source) -> Result<Option<Snapshot>, Error> {
         let Source::Volume(name) = source else { return Ok(None) };
         let snapshot = self.host.volumes.open_snapshot(name).map_err(Error::node)?;

@@ -11,7 +11,7 @@ use crate::entry::{Entry, EntryKind, Meta, join, split_time};
 use crate::{DirEntry, Entries, Error, ListedFile, Listing, OpenFile, Xattrs};
 
 /// A listed entry. The image of a block volume is a file with an empty path and no metadata.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Item<'l> {
     /// The result of the scan.
     pub listed: ListedFile<'l>,

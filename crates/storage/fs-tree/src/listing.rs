@@ -82,6 +82,23 @@ impl Listing {
         self.root.iter().next().expect("a scan lists the root")
     }
 
+    /// Returns the entry at a path below the root. It searches the directory linearly.
+    pub fn find(&self, path: &Path) -> Option<DirEntry<'_>> {
+        let name = path.file_name()?;
+        self.dirs.get(path.parent()?)?.iter().find(|entry| entry.name == name)
+    }
+
+    /// Removes the entry at a path below the root, and everything below it.
+    pub fn remove(&mut self, path: &Path) {
+        let Some(entries) = path.parent().and_then(|dir| self.dirs.get_mut(dir)) else { return };
+        let mut others = EntriesBuilder::default();
+        for entry in entries.iter().filter(|entry| Some(entry.name) != path.file_name()) {
+            others.push(&entry, entry.details.cloned());
+        }
+        *entries = others.finish();
+        self.dirs.retain(|dir, _| !dir.starts_with(path));
+    }
+
     /// Returns the regular files. A file with hard links appears once per name.
     pub fn files(&self) -> impl Iterator<Item = ListedFile<'_>> {
         let dirs = self.dirs.iter().map(|(dir, entries)| (dir.as_path(), entries));

@@ -52,6 +52,12 @@ pub(crate) trait BlobStore: Sync {
 /// Receives the stored beginning of a file, from which an interrupted backup can continue.
 pub(crate) type OnStored<'a> = &'a (dyn Fn(ParentFile) -> Result<(), Error> + Sync);
 
+/// The outcome of excluding paths: those that do not exist, or the reason why all files are stored.
+pub type Excluded = Result<Vec<String>, String>;
+
+/// Removes paths from a listing, if that is safe.
+pub type Exclude = fn(&mut Listing, &[String]) -> Excluded;
+
 /// The capture of one tree. It is unusable after an error.
 pub(crate) struct Capture {
     root: Root,
@@ -65,6 +71,10 @@ pub(crate) struct Capture {
     /// The last live pass.
     baseline: Option<Baseline>,
     frozen: Option<Frozen>,
+    /// The paths to leave out. Each listing is checked anew, because a database may appear in them at any time.
+    exclusion: Option<(Exclude, Vec<String>)>,
+    /// The outcome for the last listing.
+    excluded: Option<Excluded>,
 }
 
 enum Frozen {
@@ -84,7 +94,13 @@ impl Capture {
             fixed_bytes: fixed_bytes_for_total(0),
             baseline: None,
             frozen: None,
+            exclusion: None,
+            excluded: None,
         }
+    }
+
+    pub(crate) fn excluding(self, exclude: Exclude, paths: Vec<String>) -> Self {
+        Self { exclusion: (!paths.is_empty()).then_some((exclude, paths)), ..self }
     }
 
     /// Stores a tree that has no writers, and records no versions.
@@ -135,7 +151,7 @@ impl Capture {
             Some(Frozen::Snapshot(Box::new(snapshot)))
         } else {
             let baseline = self.baseline.take();
-            let listing = if baseline.is_some() { self.root.scan(false)? } else { self.scan(false)? };
+            let listing = if baseline.is_some() { self.list(false)? } else { self.scan(false)? };
             let changed = baseline.map(|baseline| baseline.difference(&listing).changed);
             self.pass(changed.as_ref().unwrap_or(&listing), Mode::Frozen { stage, may_postpone }, pipeline)?
                 .map(|_| Frozen::Staged(listing))
@@ -149,7 +165,7 @@ impl Capture {
         pipeline: &Pipeline<'_>,
         stage: &Stage,
         device_id: u64,
-    ) -> Result<Captured, Error> {
+    ) -> Result<(Captured, Option<Excluded>), Error> {
         let listing = match self.frozen.take().ok_or_else(Error::unexpected_message)? {
             Frozen::Staged(listing) => listing,
             Frozen::Snapshot(snapshot) => {
@@ -168,11 +184,17 @@ impl Capture {
                 self.files.states.insert(listed.entry.key, state);
             }
         }
-        trees::store(&listing, &self.files, device_id, self.scrub.cursor(), pipeline)
+        Ok((trees::store(&listing, &self.files, device_id, self.scrub.cursor(), pipeline)?, self.excluded))
+    }
+
+    fn list(&mut self, is_live: bool) -> Result<Listing, Error> {
+        let mut listing = self.root.scan(is_live)?;
+        self.excluded = self.exclusion.as_ref().map(|(exclude, paths)| exclude(&mut listing, paths));
+        Ok(listing)
     }
 
     fn scan(&mut self, is_live: bool) -> Result<Listing, Error> {
-        let listing = self.root.scan(is_live)?;
+        let listing = self.list(is_live)?;
         self.fixed_bytes = fixed_bytes_for_tree(&listing);
         self.files.match_paths(&listing);
         Ok(listing)

@@ -20,3 +20,5 @@ pub use connection::Connection;
 pub use fs_tree::{FullScan, Tracker};
 pub use message::{ImportedImages, Patch, Source};
 pub use session::{CapturedTree, Session};
+
+pub use crate::capture::{Exclude, Excluded};

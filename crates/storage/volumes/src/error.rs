@@ -213,6 +213,13 @@ pub enum VolumeError {
         /// The original.
         from: String,
     },
+    /// The paths that a restore leaves alone do not fit beside the restored data.
+    #[error("they need {} more than the volume has beside the restored data: expand the PVC, or delete files \
+         in those paths", format_bytes(*missing))]
+    KeptPathsDoNotFit {
+        /// The missing bytes.
+        missing: u64,
+    },
     /// The disk is too full for a copy.
     #[error("there is not enough space for a copy of {from} on the file system of {} ({} is \
          reserved for the host): free space", path.display(), format_bytes(*headroom))]

@@ -4,6 +4,7 @@
 //! The old data then moves to the trash under the staged name. Every step can be repeated after a crash.
 
 mod deleted;
+pub(crate) mod kept;
 
 use std::fs::{self, File};
 use std::io;
@@ -37,6 +38,9 @@ pub struct ReplaceRequest {
     /// Whether the replaced data is removed instead of kept for an undo.
     #[serde(default)]
     pub is_disposable: bool,
+    /// The paths of the volume that stay as they are, because its backup excludes them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_paths: Vec<String>,
 }
 
 /// An operation on a staged volume.
@@ -50,6 +54,8 @@ pub enum ReplaceStep {
     StageTrashed,
     /// Have the commit take this deleted volume from the trash. It fails if the data should be copied instead.
     StageDeleted(String),
+    /// Check that it has room for the kept paths. A release that would discard them does not know this step.
+    CheckKeptPaths,
     /// Exchange its data with the PV's, and move it to the trash. One that a user has moved there is taken out first.
     Commit {
         /// A unique ID, which makes a repeated request harmless.
@@ -76,7 +82,7 @@ impl Volumes {
         external: Option<&Path>,
         requester: &dyn Writers,
     ) -> Result<(), VolumeError> {
-        let ReplaceRequest { volume, staged, step, is_disposable } = request;
+        let ReplaceRequest { volume, staged, step, is_disposable, kept_paths } = request;
         match step {
             ReplaceStep::StageEmpty => self.provision(staged).map(drop),
             ReplaceStep::StageSnapshot(snapshot) => {
@@ -98,6 +104,9 @@ impl Volumes {
                 let available = disk.space()?.available.saturating_sub(disk.headroom()?);
                 disk.reserve_deleted(volume, staged, name, available)
             }
+            ReplaceStep::CheckKeptPaths => {
+                self.target_disk(staged)?.check_kept_paths(volume, staged, kept_paths)
+            }
             ReplaceStep::Trash => {
                 self.end_reservation(staged)?;
                 self.delete(&staged.name, SystemTime::now()).map(drop)
@@ -105,8 +114,8 @@ impl Volumes {
             ReplaceStep::Purge => self.end_reservation(staged).and_then(|()| self.purge(&staged.name)),
             ReplaceStep::Commit { operation, keep_empty } => {
                 match external {
-                    Some(path) => self.exchange_contents(path, staged, operation)?,
-                    None => self.target_disk(staged)?.exchange(volume, staged, operation)?,
+                    Some(path) => self.exchange_contents(path, staged, operation, kept_paths)?,
+                    None => self.target_disk(staged)?.exchange(volume, staged, operation, kept_paths)?,
                 }
                 if external.is_none() && (*is_disposable || !keep_empty && self.has_no_files(&staged.name)) {
                     return self.purge(&staged.name);
@@ -121,7 +130,13 @@ impl Volumes {
         if exists { Ok(()) } else { self.borrow_trashed(&staged.name) }
     }
 
-    fn exchange(&self, volume: &str, staged: &VolumeSpec, operation: &str) -> Result<(), VolumeError> {
+    fn exchange(
+        &self,
+        volume: &str,
+        staged: &VolumeSpec,
+        operation: &str,
+        kept_paths: &[String],
+    ) -> Result<(), VolumeError> {
         let live_dir = self.find_dir(volume)?;
         let staged_dir = self.volume_dir(&staged.name)?;
         let now = staged.time.unwrap_or_else(Timestamp::now);
@@ -129,11 +144,14 @@ impl Volumes {
             self.take_reserved(staged)?;
             self.borrow_if_trashed(staged)?;
             let _lock = live_dir.exists().then(|| packed::lock(&live_dir)).transpose()?;
-            let patched = self.unpack_or_patch(volume, &staged.name)?;
+            let patched = self.unpack_or_patch(volume, &staged.name, kept_paths)?;
             // The PVC may have been expanded since the staged volume was created.
             if patched.is_none() && self.describe(&staged.name)?.capacity_bytes < staged.capacity_bytes {
                 self.grow(&staged.name, staged.capacity_bytes)?;
                 self.grow_file_system(&staged.name)?;
+            }
+            if patched.is_none() {
+                self.keep_paths(volume, &staged.name, kept_paths)?;
             }
             if !is_marked(&staged_dir, operation)? {
                 let mut spec = self.describe(&staged.name)?;
@@ -182,6 +200,7 @@ impl Volumes {
         path: &Path,
         staged: &VolumeSpec,
         operation: &str,
+        kept_paths: &[String],
     ) -> Result<(), VolumeError> {
         let dir = self.volume_dir(&staged.name)?;
         for entry in self.trash_where(&|name| name == staged.name)? {
@@ -214,6 +233,7 @@ impl Volumes {
                 copy(&path, &saving)?;
                 rename(&saving, &data, &dir)?;
             }
+            kept::add(&data, &incoming, kept_paths)?;
             // A failure leaves the volume as it was, unless the saved data cannot be written either.
             copy(&incoming, &path).or_else(|error| copy(&data, &path).and(Err(error)))?;
             mark(&dir, operation)?;
@@ -274,7 +294,13 @@ mod tests {
     use crate::persistent::tests::{open, spec};
 
     fn request(step: ReplaceStep) -> ReplaceRequest {
-        ReplaceRequest { volume: "live".into(), staged: spec("staged"), step, is_disposable: false }
+        ReplaceRequest {
+            volume: "live".into(),
+            staged: spec("staged"),
+            step,
+            is_disposable: false,
+            kept_paths: Vec::new(),
+        }
     }
 
     fn commit(operation: &str) -> ReplaceRequest {

@@ -14,7 +14,7 @@ use super::connection::Connection;
 use super::message::{DOES_NOT_FIT, ImportedImages, Outcome, Patch, Reply, Request, Source, Step};
 use super::restore;
 use crate::capture::snapshot::{self, KnownChunks};
-use crate::capture::{BlobStore, Capture, Captured, Pipeline};
+use crate::capture::{BlobStore, Capture, Captured, Exclude, Pipeline};
 use crate::error::Error;
 use crate::format::blob::Encoded;
 use crate::format::id::Id;
@@ -57,6 +57,10 @@ pub trait NodeStorage: Sync {
     fn tracker(&self, _source: &Source, _path: &Path) -> Arc<dyn Tracker> {
         Arc::new(FullScan)
     }
+    /// Returns the function that leaves excluded paths out of a capture.
+    fn exclusion(&self) -> Exclude {
+        |_, _| Err("its node cannot exclude paths".to_owned())
+    }
     /// Numbers the capture of a source whose writers are frozen, if it has positions.
     fn begin_capture(&self, _source: &Source) -> Result<Option<CapturedRecord>, Error> {
         Ok(None)
@@ -89,8 +93,8 @@ pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
     let reply = connection.receive_request().and_then(|(request, _)| match request {
         Request::ListVolumes => storage.list_volumes().map(Reply::Volumes),
         Request::ListImages => storage.list_images().map(Reply::Images),
-        Request::Capture { polynomial, sources, .. } => {
-            Agent::new(connection, storage, polynomial)?.capture(&sources)
+        Request::Capture { polynomial, sources, excluded_paths, .. } => {
+            Agent::new(connection, storage, polynomial)?.capture(&sources, &excluded_paths)
         }
         Request::Restore { spec, content, base, allocated } => {
             let base = base.and_then(|source| open_base(storage, &source));
@@ -226,26 +230,37 @@ impl<'a> Agent<'a> {
         })
     }
 
+    fn open<'s>(
+        &self,
+        number: usize,
+        source: &'s Source,
+        device_id: u64,
+        excluded_paths: Vec<String>,
+    ) -> Result<OpenSource<'s>, Error> {
+        let closed = OpenSource {
+            number,
+            source,
+            device_id,
+            spec: None,
+            record: None,
+            capture: None,
+            snapshot: None,
+            stored: None,
+        };
+        if let Some((snapshot, spec)) = self.storage.open_snapshot(source)? {
+            return Ok(OpenSource { spec, snapshot: Some(snapshot), ..closed });
+        }
+        let (path, spec) = self.storage.locate(source)?;
+        let root = Root::open(&path)?.with_tracker(self.storage.tracker(source, &path));
+        let capture =
+            Capture::new(root, &self.scratch_dir, true).excluding(self.storage.exclusion(), excluded_paths);
+        Ok(OpenSource { spec, capture: Some(capture), ..closed })
+    }
+
     /// Runs steps on request, and returns the reply to the last one.
-    fn capture(&self, sources: &[(Source, u64)]) -> Result<Reply, Error> {
+    fn capture(&self, sources: &[(Source, u64)], excluded_paths: &[Vec<String>]) -> Result<Reply, Error> {
         let opened = sources.iter().enumerate().map(|(number, (source, device_id))| {
-            let device_id = *device_id;
-            let closed = OpenSource {
-                number,
-                source,
-                device_id,
-                spec: None,
-                record: None,
-                capture: None,
-                snapshot: None,
-                stored: None,
-            };
-            if let Some((snapshot, spec)) = self.storage.open_snapshot(source)? {
-                return Ok(OpenSource { spec, snapshot: Some(snapshot), ..closed });
-            }
-            let (path, spec) = self.storage.locate(source)?;
-            let root = Root::open(&path)?.with_tracker(self.storage.tracker(source, &path));
-            Ok(OpenSource { spec, capture: Some(Capture::new(root, &self.scratch_dir, true)), ..closed })
+            self.open(number, source, *device_id, excluded_paths.get(number).cloned().unwrap_or_default())
         });
         let mut sources: Vec<_> = opened.map(|open| open.map_err(|error: Error| error.to_string())).collect();
         let mut is_first = true;
@@ -308,7 +323,11 @@ impl<'a> Agent<'a> {
                 None => snapshot::store(&**tree, open.device_id, &self.snapshot_chunks, &pipeline)?,
             };
             if matches!(step, Step::Finish) {
-                return Ok(Outcome::Finished { tree: Box::new(stored), spec: open.spec.take() });
+                return Ok(Outcome::Finished {
+                    tree: Box::new(stored),
+                    spec: open.spec.take(),
+                    excluded: None,
+                });
             }
             open.stored = Some(stored);
             return Ok(if matches!(step, Step::Live) { Outcome::Changed(0) } else { Outcome::Staged });
@@ -333,9 +352,9 @@ impl<'a> Agent<'a> {
                 Ok(if is_staged { Outcome::Staged } else { Outcome::Postponed })
             }
             Step::Finish => {
-                let tree = Box::new(capture.finish(&pipeline, &self.stage, open.device_id)?);
+                let (tree, excluded) = capture.finish(&pipeline, &self.stage, open.device_id)?;
                 let record = open.record.take().map(|record| record()).transpose()?;
-                Ok(Outcome::Finished { tree, spec: record.or(open.spec.take()) })
+                Ok(Outcome::Finished { tree: Box::new(tree), spec: record.or(open.spec.take()), excluded })
             }
         }
     }

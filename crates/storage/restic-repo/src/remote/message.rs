@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::capture::Captured;
+use crate::capture::{Captured, Excluded};
 use crate::format::id::Id;
 use crate::format::pack::Kind;
 use crate::parent::{ParentBatch, ParentFile};
@@ -59,6 +59,9 @@ pub(super) enum Request {
         /// Always true. Without it, a node of release 0.5 would take the leader for an older one.
         #[serde(default)]
         has_layouts: bool,
+        /// The paths to leave out of each source. A node of an earlier release stores them, and reports no outcome.
+        #[serde(default)]
+        excluded_paths: Vec<Vec<String>>,
     },
     Parent {
         source: usize,
@@ -152,5 +155,7 @@ pub(super) enum Outcome {
     Finished {
         tree: Box<Captured>,
         spec: Option<Value>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        excluded: Option<Excluded>,
     },
 }

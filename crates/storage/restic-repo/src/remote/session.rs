@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::connection::{Connection, MAX_FIELD_BYTES};
 use super::message::{Outcome, Reply, Request, Source, Step};
-use crate::capture::Captured;
+use crate::capture::{Captured, Excluded};
 use crate::error::Error;
 use crate::format::blob::Encoded;
 use crate::format::id::Id;
@@ -42,6 +42,8 @@ pub struct CapturedTree {
     tree: Box<Captured>,
     /// The node's record of the volume.
     pub spec: Option<Value>,
+    /// The outcome of excluding paths, if the node has tried that.
+    pub excluded: Option<Excluded>,
 }
 
 impl CapturedTree {
@@ -78,11 +80,23 @@ impl Session {
         is_trusted: bool,
         sources: &[(Source, PathBuf)],
     ) -> Result<Self, Error> {
+        Self::start_excluding(writer, connection, is_trusted, sources, Vec::new())
+    }
+
+    /// Like [`Session::start`], with the paths to leave out of each source.
+    pub fn start_excluding(
+        writer: Arc<Writer>,
+        connection: Connection,
+        is_trusted: bool,
+        sources: &[(Source, PathBuf)],
+        excluded_paths: Vec<Vec<String>>,
+    ) -> Result<Self, Error> {
         // restic restores files with the same device and inode as hard links, also across volumes.
         let device_id = Id::of_path;
         let request = Request::Capture {
             polynomial: writer.repository.chunker.polynomial(),
             has_layouts: true,
+            excluded_paths,
             sources: sources.iter().map(|(source, path)| (source.clone(), device_id(path))).collect(),
         };
         connection.send(&request, &[])?;
@@ -120,12 +134,12 @@ impl Session {
     pub fn finish(&mut self) -> Result<Vec<Result<CapturedTree, String>>, Error> {
         let results =
             self.step(Step::Finish)?.into_iter().zip(&self.paths).map(|(outcome, path)| match outcome {
-                Ok(Outcome::Finished { tree, spec })
+                Ok(Outcome::Finished { tree, spec, excluded })
                     if matches!(tree.node.kind, tree::Kind::Dir | tree::Kind::File)
                         && self.is_complete(&tree.node)? =>
                 {
                     self.writer.journal.complete(path);
-                    Ok(Ok(CapturedTree { tree, spec }))
+                    Ok(Ok(CapturedTree { tree, spec, excluded }))
                 }
                 Ok(_) => Err(invalid_tree()),
                 Err(reason) => Ok(Err(reason)),

@@ -2,6 +2,7 @@
 
 mod base;
 mod changes;
+mod excluded;
 mod guards;
 mod holes;
 mod patch;
@@ -53,6 +54,10 @@ impl NodeStorage for DirectoryNode {
     }
 
     fn throttle(&self) {}
+
+    fn exclusion(&self) -> Exclude {
+        excluded::unless_marked
+    }
 
     fn tracker(&self, _: &Source, _: &Path) -> Arc<dyn Tracker> {
         Arc::clone(&self.tracker)

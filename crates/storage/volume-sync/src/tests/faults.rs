@@ -115,7 +115,13 @@ async fn unavailable_source_is_not_copied() {
                     nodes
                         .a
                         .replace(
-                            &ReplaceRequest { volume: NAME.into(), staged, step, is_disposable: false },
+                            &ReplaceRequest {
+                                volume: NAME.into(),
+                                staged,
+                                step,
+                                is_disposable: false,
+                                kept_paths: Vec::new(),
+                            },
                             None,
                             &volumes::NoWriters,
                         )

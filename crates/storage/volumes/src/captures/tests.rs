@@ -91,8 +91,13 @@ fn rollback_follows_the_captures_that_it_gives_up_and_a_late_one_gets_no_positio
     let late = volumes.begin_capture("v").unwrap();
     let commit = ReplaceStep::Commit { operation: "rollback".into(), keep_empty: true };
     for step in [ReplaceStep::StageSnapshot("first".into()), commit] {
-        let request =
-            ReplaceRequest { volume: "v".into(), staged: spec("v.replaced-1"), step, is_disposable: false };
+        let request = ReplaceRequest {
+            volume: "v".into(),
+            staged: spec("v.replaced-1"),
+            step,
+            is_disposable: false,
+            kept_paths: Vec::new(),
+        };
         volumes.replace(&request, None, &NoWriters).unwrap();
     }
     assert_eq!(late.record(), None);

@@ -12,7 +12,7 @@
 //! Copies are staged in `.copying`, and moved once they are complete and synced. Anything there while no copy runs was
 //! interrupted, and is removed.
 
-mod contents;
+pub(crate) mod contents;
 mod job;
 mod populate;
 mod resume;

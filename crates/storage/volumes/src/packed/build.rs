@@ -4,7 +4,7 @@
 //! the undo needs the repository.
 
 mod content;
-mod entries;
+pub(super) mod entries;
 
 use std::collections::HashMap;
 use std::io;

@@ -11,6 +11,7 @@ mod build;
 mod capture;
 mod checksums;
 mod collect;
+mod kept;
 mod map;
 mod method;
 mod node;
@@ -187,7 +188,12 @@ impl Volumes {
     }
 
     /// The packed copy is given up only after its plain data has been read back.
-    fn unpack_locked(&self, name: &str, reserve: u64, requester: &dyn Writers) -> Result<(), VolumeError> {
+    pub(crate) fn unpack_locked(
+        &self,
+        name: &str,
+        reserve: u64,
+        requester: &dyn Writers,
+    ) -> Result<(), VolumeError> {
         let dir = self.volume_dir(name)?;
         let Some(spec) = self.read_record(name)?.filter(|spec| spec.snapshot.is_none()) else {
             return Ok(());

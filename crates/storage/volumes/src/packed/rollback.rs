@@ -21,7 +21,7 @@ use super::capture::Capture;
 use super::map::{Index, Map};
 use super::method::{self, Method, Sizes};
 use super::pool::Pool;
-use super::{BASE_MAP, MAP, ORIGIN, Packed, data_name, is_packed, remove_packed};
+use super::{BASE_MAP, MAP, ORIGIN, Packed, data_name, is_packed, kept, remove_packed};
 use crate::copy::round::{Limits, Round};
 use crate::copy::{Staging, is_untracked};
 use crate::files::{ensure_dir, entries, sync};
@@ -156,7 +156,12 @@ impl Volumes {
     }
 
     /// Gives a staged volume its plain data, or else patches the files of `volume`, which the caller has locked.
-    pub(crate) fn unpack_or_patch(&self, volume: &str, staged: &str) -> Result<Option<Patched>, VolumeError> {
+    pub(crate) fn unpack_or_patch(
+        &self,
+        volume: &str,
+        staged: &str,
+        kept_paths: &[String],
+    ) -> Result<Option<Patched>, VolumeError> {
         if self.is_being_patched(volume)? {
             self.unpack_locked(volume, 0, &NoWriters)?;
         }
@@ -171,7 +176,7 @@ impl Volumes {
             return self.unpack(staged, self.headroom()?).map(|()| None);
         }
         let patched = Patched { _staged_lock: super::lock(&self.volume_dir(staged)?)? };
-        let Err(error) = self.patch(volume, staged) else { return Ok(Some(patched)) };
+        let Err(error) = self.patch(volume, staged, kept_paths) else { return Ok(Some(patched)) };
         self.unpack_locked(volume, 0, &NoWriters)?;
         // The same error could end every further attempt, while the pods are down.
         tracing::warn!(%error, "volume {volume} cannot be patched, and is replaced with a copy if that fits");
@@ -288,11 +293,11 @@ impl Volumes {
         estimate().map_err(self.unpack_error(volume))
     }
 
-    fn patch(&self, volume: &str, staged: &str) -> Result<(), VolumeError> {
+    fn patch(&self, volume: &str, staged: &str, kept_paths: &[String]) -> Result<(), VolumeError> {
         let live_dir = self.volume_dir(volume)?;
         let staged_dir = self.volume_dir(staged)?;
         let spec = self.describe(staged)?;
-        let wanted = self.open_packed(&staged_dir).map_err(self.unpack_error(staged))?;
+        let mut wanted = self.open_packed(&staged_dir).map_err(self.unpack_error(staged))?;
         remove_packed(&live_dir)?;
         self.remove_patching_dir(volume)?;
         let root = self.open_live(volume)?;
@@ -306,6 +311,10 @@ impl Volumes {
         };
         let current = pack().map_err(self.unpack_error(volume))?;
         drop(root);
+        if !kept_paths.is_empty() {
+            wanted.map = kept::merge(&staged_dir, &wanted.map, &current, kept_paths)
+                .map_err(self.unpack_error(staged))?;
+        }
         if spec.backing == Backing::Directory && wanted.map.data_bytes > current.data_bytes {
             self.check_space(volume, wanted.map.data_bytes - current.data_bytes)?;
         }

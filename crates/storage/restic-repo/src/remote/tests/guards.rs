@@ -43,7 +43,7 @@ fn node_cannot_read_reference_or_replace_other_data() {
         (dir(&[file("a", b"key")]), "invalid directory listing"),
         (dir(&[fifo.clone(), fifo]), "invalid directory listing"),
         (
-            (Reply::Stepped(vec![Ok(Outcome::Finished { tree, spec: None })]), Vec::new()),
+            (Reply::Stepped(vec![Ok(Outcome::Finished { tree, spec: None, excluded: None })]), Vec::new()),
             "invalid directory listing",
         ),
         ((Reply::Stepped(Vec::new()), Vec::new()), "unexpected message"),
@@ -183,7 +183,9 @@ fn node_gains_no_access_through_an_interrupted_backup() {
         let mut run = fixture.begin_with(leader, Transfer::default());
         let stored = Reply::Stored { source: 0, file: serde_json::from_value(claimed.clone()).unwrap() };
         let tree = Box::new(Captured { node: file("", b"key"), totals: Totals::default() });
-        for reply in [stored, Reply::Stepped(vec![Ok(Outcome::Finished { tree, spec: None })])] {
+        for reply in
+            [stored, Reply::Stepped(vec![Ok(Outcome::Finished { tree, spec: None, excluded: None })])]
+        {
             node.send(&reply, &[]).unwrap();
         }
         assert!(run.session.finish().unwrap_err().to_string().contains("invalid directory listing"));

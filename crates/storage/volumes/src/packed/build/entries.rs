@@ -35,7 +35,7 @@ struct Pending {
 pub(super) struct Entries(BTreeMap<Vec<u8>, Pending>);
 
 /// Returns a key that sorts in traversal order.
-fn order(path: &[u8]) -> Vec<u8> {
+pub(in crate::packed) fn order(path: &[u8]) -> Vec<u8> {
     path.iter().map(|byte| if *byte == b'/' { 0 } else { *byte }).collect()
 }
 

@@ -27,7 +27,7 @@ impl Backup {
     }
 
     /// Takes a backup, and leaves no snapshot.
-    fn take(disk: &Disk) -> Self {
+    pub(super) fn take(disk: &Disk) -> Self {
         disk.snapshot("backup", &|_| ()).unwrap();
         let backup = Self::of(&*disk.volumes.open_snapshot("backup").unwrap().unwrap());
         disk.step("backup", ReplaceStep::Purge).unwrap();
@@ -178,8 +178,13 @@ fn create_branch(disk: &Disk) -> VolumeSpec {
 }
 
 fn discarding_step(disk: &Disk, staged: &VolumeSpec, step: ReplaceStep) -> Result<(), VolumeError> {
-    let request =
-        ReplaceRequest { volume: "branch".into(), staged: staged.clone(), step, is_disposable: true };
+    let request = ReplaceRequest {
+        volume: "branch".into(),
+        staged: staged.clone(),
+        step,
+        is_disposable: true,
+        kept_paths: Vec::new(),
+    };
     disk.volumes.replace(&request, None, &NoWriters)
 }
 

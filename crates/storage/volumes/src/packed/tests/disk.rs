@@ -98,7 +98,13 @@ impl Disk {
 
     pub(super) fn step(&self, staged: &str, step: ReplaceStep) -> Result<(), VolumeError> {
         let staged = VolumeSpec { name: staged.into(), ..self.spec.clone() };
-        let request = ReplaceRequest { volume: "live".into(), staged, step, is_disposable: false };
+        let request = ReplaceRequest {
+            volume: "live".into(),
+            staged,
+            step,
+            is_disposable: false,
+            kept_paths: Vec::new(),
+        };
         self.volumes.replace(&request, None, &NoWriters)
     }
 

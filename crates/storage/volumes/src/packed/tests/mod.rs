@@ -2,6 +2,7 @@ mod backups;
 mod damage;
 mod disk;
 mod files;
+mod kept;
 mod random;
 mod rollback;
 mod unchanged;

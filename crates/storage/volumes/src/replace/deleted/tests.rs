@@ -26,7 +26,7 @@ fn with_deleted_volume() -> (tempfile::TempDir, Volumes, u64) {
 
 fn step(volumes: &Volumes, staged: VolumeSpec, step: ReplaceStep) -> Result<(), VolumeError> {
     volumes.replace(
-        &ReplaceRequest { volume: "new".into(), staged, step, is_disposable: false },
+        &ReplaceRequest { volume: "new".into(), staged, step, is_disposable: false, kept_paths: Vec::new() },
         None,
         &NoWriters,
     )
