@@ -32,11 +32,12 @@ async fn start_session(
     writer: &Arc<Writer>,
     node: &str,
     sources: Vec<(Source, PathBuf)>,
+    excluded_paths: Vec<Vec<String>>,
 ) -> Result<Session, Error> {
     let connection = connect(cx, node, &writer.transfer().cancel).await?;
     let writer = Arc::clone(writer);
     let is_trusted = cx.nodes.is_local(node);
-    blocking(move || Session::start(writer, connection, is_trusted, &sources)).await
+    blocking(move || Session::start_excluding(writer, connection, is_trusted, &sources, excluded_paths)).await
 }
 
 /// Returns the path in a backup from which the volume `spec` gets the data of `source`.

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use plan_core::World;
 use plan_core::objects::{annotation, name};
 use plan_core::storage::matching::capacity;
 use restic_repo::{Backup, Repository, Writer};
+use storage_plan::backup::exclusion;
 use storage_plan::backup::gaps::{Gap, GapKind};
 use storage_plan::backup::selection::{self, Source};
 use storage_plan::backup::stored::{REPLACED_ANNOTATION, StoredVolume, assign_groups};
@@ -74,9 +76,10 @@ pub(super) struct Captured {
 }
 
 impl Captured {
-    /// Adds the data outside PVCs to the gaps, and assigns the volumes to their groups.
+    /// Adds the data outside PVCs and the excluded paths to the gaps, and assigns the volumes to their groups.
     pub(super) fn complete(&mut self, cx: &Context, listed: &World) {
         self.gaps.extend(selection::unprotected_paths(listed));
+        self.gaps.extend(self.catalog.iter().flat_map(StoredVolume::excluded_gaps));
         self.gaps.sort_by(|a, b| a.name.cmp(&b.name));
         assign_groups(&cx.informers.world(), &mut self.catalog, &self.gaps);
     }
@@ -193,7 +196,8 @@ impl Job {
         for source in group.iter().filter(|source| source.is_csi && restored.is_none()) {
             csi::mount_on(&self.cx, &source.volume, None).await;
         }
-        let data::GroupResult { volumes, frozen, lost_node } = result?;
+        let data::GroupResult { volumes, exclusions, frozen, lost_node } = result?;
+        self.record_exclusions(listed, group, &exclusions).await;
         captured.frozen = captured.frozen.max(frozen);
         for (source, outcome) in group.iter().zip(volumes) {
             let read = outcome.as_ref().map(drop).map_err(ToString::to_string);
@@ -208,6 +212,25 @@ impl Job {
             }
         }
         Ok(restored.or(lost_node.map(|node| format!("the connection to node {node} was lost"))))
+    }
+
+    /// Records on the PVCs whether their paths were excluded. That is only informational, so a failure is logged.
+    async fn record_exclusions(
+        &self,
+        listed: &World,
+        group: &[Source],
+        outcomes: &BTreeMap<String, exclusion::Outcome>,
+    ) {
+        for source in group {
+            let Some((claim, outcome)) = claim_of(listed, source).zip(outcomes.get(&source.volume)) else {
+                continue;
+            };
+            if let Some(action) = exclusion::record(claim, &exclusion::requested(claim), outcome)
+                && let Err(error) = self.cx.executor.execute_action(&action).await
+            {
+                tracing::warn!("cannot record the excluded paths of PVC {}: {error}", source.label);
+            }
+        }
     }
 
     /// Groups the sources that their nodes have, and adds the others to `gaps`.
@@ -248,9 +271,14 @@ impl Job {
     }
 }
 
+fn claim_of<'w>(world: &'w World, source: &Source) -> Option<&'w PersistentVolumeClaim> {
+    let key = source.claim.as_ref()?;
+    world.claims.get(&key.namespace, &key.name).map(|claim| &**claim)
+}
+
 fn is_unused(world: &World, source: &Source) -> bool {
-    let claim = source.claim.as_ref().and_then(|key| world.claims.get(&key.namespace, &key.name));
-    claim.is_some_and(|claim| storage_plan::backup::csi::consumer_node(world, claim).is_none())
+    claim_of(world, source)
+        .is_some_and(|claim| storage_plan::backup::csi::consumer_node(world, claim).is_none())
 }
 
 fn find_on_node(inventory: &Inventory, source: &Source) -> Result<(), String> {
@@ -263,7 +291,8 @@ fn find_on_node(inventory: &Inventory, source: &Source) -> Result<(), String> {
 }
 
 fn member(world: &World, source: &Source, previous: &Previous) -> Member {
-    let entry = StoredVolume::new(world, source, Version::default());
+    let excluded_paths = claim_of(world, source).map(exclusion::requested).unwrap_or_default();
+    let entry = StoredVolume { excluded_paths, ..StoredVolume::new(world, source, Version::default()) };
     let previous = previous.get(&source.volume).cloned();
     let Source { volume: name, node, claim, local_path, .. } = source.clone();
     let volume = world.volumes.get("", &name);

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use restic_repo::remote::{CapturedTree, Session};
 use restic_repo::{Content, Error, Source, Writer};
 use serde::Deserialize;
+use storage_plan::backup::exclusion;
 use storage_plan::backup::stored::{REPLACED_ANNOTATION, Replaced, Root, StoredVolume};
 use storage_plan::copies::Version;
 use storage_plan::passes::{self, Pass};
@@ -34,7 +35,7 @@ pub(crate) struct Member {
     pub(crate) claim: Option<(String, String)>,
     /// The record to store if the node has none. It has a time if the source is a snapshot, which needs no freeze.
     pub(crate) spec: VolumeSpec,
-    /// The entry for the catalog, which the capture completes.
+    /// The entry for the catalog, which the capture completes. It has the paths to exclude.
     pub(crate) entry: StoredVolume,
     /// The copy that this one must continue, after the ID of its backup.
     pub(crate) previous: Option<(String, StoredVolume)>,
@@ -59,6 +60,14 @@ impl Member {
         Path::new(VOLUMES_PATH).join(&self.name)
     }
 
+    fn exclusion(&self, tree: &CapturedTree) -> exclusion::Outcome {
+        match &tree.excluded {
+            _ if self.entry.excluded_paths.is_empty() => Ok(Vec::new()),
+            Some(outcome) => outcome.clone(),
+            None => Err(format!("node {} runs an earlier release", self.node)),
+        }
+    }
+
     /// Returns the catalog's entry, if the tree is the volume's data.
     fn check(
         &self,
@@ -78,6 +87,10 @@ impl Member {
             size: tree.size(),
             is_blank: tree.is_blank() && !matches!(self.source, Source::Volume(_)),
             root: tree.spec.as_ref().and_then(|root| Root::deserialize(root).ok()),
+            excluded_paths: self
+                .exclusion(tree)
+                .map(|_| self.entry.excluded_paths.clone())
+                .unwrap_or_default(),
             ..self.entry.clone()
         };
         if let Some((backup, previous)) = &self.previous
@@ -134,6 +147,8 @@ enum FrozenPass {
 pub(crate) struct GroupResult {
     /// For each member, its copy or the reason why there is none.
     pub(crate) volumes: Vec<Result<StoredVolume, CaptureError>>,
+    /// The outcome of excluding the paths of each member that was read, by its name.
+    pub(crate) exclusions: BTreeMap<String, exclusion::Outcome>,
     /// The longest time for which the pods were frozen.
     pub(crate) frozen: Duration,
     /// A node that could not be reached or failed as a whole, so that another attempt may succeed.
@@ -146,22 +161,28 @@ pub(crate) async fn capture_group(
     writer: &Arc<Writer>,
     members: Vec<Member>,
 ) -> Result<GroupResult, Error> {
-    let mut sources = BTreeMap::<String, Vec<_>>::new();
+    let mut sources = BTreeMap::<String, (Vec<_>, Vec<_>)>::new();
     for member in &members {
-        sources.entry(member.node.clone()).or_default().push((member.source.clone(), member.path()));
+        let (sources, excluded_paths) = sources.entry(member.node.clone()).or_default();
+        sources.push((member.source.clone(), member.path()));
+        excluded_paths.push(member.entry.excluded_paths.clone());
     }
     let mut group = Group::default();
-    for (node, sources) in sources {
-        let session = start_session(cx, writer, &node, sources).await;
+    for (node, (sources, excluded_paths)) in sources {
+        let session = start_session(cx, writer, &node, sources, excluded_paths).await;
         group.record(node, session)?;
     }
     group.stage(cx, &members).await?;
     let mut trees = group.step(|session| session.finish().map(Vec::into_iter)).await?;
     let writer = Arc::clone(writer);
     blocking(move || {
+        let mut exclusions = BTreeMap::new();
         let volumes =
             members.iter().map(|member| match trees.get_mut(&member.node).and_then(Iterator::next) {
-                Some(Ok(tree)) => member.add_to(&writer, tree, group.frozen_at),
+                Some(Ok(tree)) => {
+                    exclusions.insert(member.name.clone(), member.exclusion(&tree));
+                    member.add_to(&writer, tree, group.frozen_at)
+                }
                 Some(Err(reason)) => Ok(Err(CaptureError::Node(reason))),
                 None => {
                     Ok(Err(CaptureError::Node(group.failures.get(&member.node).cloned().unwrap_or_default())))
@@ -169,6 +190,7 @@ pub(crate) async fn capture_group(
             });
         Ok(GroupResult {
             volumes: volumes.collect::<Result<_, _>>()?,
+            exclusions,
             frozen: group.frozen,
             lost_node: group.lost_node,
         })

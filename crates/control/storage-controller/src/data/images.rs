@@ -76,7 +76,7 @@ async fn capture_node(
     let paths = &BTreeSet::from_iter(images.paths) - &stored.paths;
     let in_backup = |path: &Path| Path::new(IMAGES_PATH).join(path);
     let sources = paths.iter().map(|path| (Source::Image(path.clone()), in_backup(path))).collect();
-    let mut session = start_session(cx, writer, node, sources).await?;
+    let mut session = start_session(cx, writer, node, sources, Vec::new()).await?;
     // Images have no writers to freeze.
     let trees = blocking(move || {
         session.copy_live()?;

@@ -9,7 +9,7 @@ use plan_core::objects::{name, uid};
 use plan_core::storage::matching::volume_of;
 use restic_repo::{Contents, Repository};
 use serde_json::Value;
-use storage_plan::backup::{SYSTEM_NAMESPACE, resolve_repository};
+use storage_plan::backup::{SYSTEM_NAMESPACE, excluded_paths, resolve_repository};
 use storage_plan::copies::Role;
 use storage_plan::file_access::{OnNode, find_snapshot, for_reading};
 use tokio::sync::mpsc;
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use super::relay::Reader;
 use super::{Session, failure};
 use crate::copies;
-use crate::layout::{OBJECTS_PATH, VOLUMES_PATH, volumes_of};
+use crate::layout::{OBJECTS_PATH, StoredVolume, VOLUMES_PATH, volumes_of};
 
 /// The number of messages that are read ahead of their receiver.
 const READ_AHEAD: usize = 64;
@@ -187,7 +187,8 @@ impl BackupReader {
         volumes.retain(|stored| {
             stored.namespace == self.request.namespace && stored.claim == self.request.claim
         });
-        let volume = volumes.pop().ok_or_else(no_such_copy)?.volume;
+        let StoredVolume { volume, excluded_paths: mut excluded, .. } =
+            volumes.pop().ok_or_else(no_such_copy)?;
         let contents = repository.contents(&backup)?;
         if !self.owner.is_admin && !self.has_same_namespace(&contents)? {
             return Err(no_such_copy());
@@ -201,7 +202,20 @@ impl BackupReader {
             extent: self.extent,
             companions: &self.companions,
         };
-        contents.send_files(&dir.join("data"), selection, sink)
+        if excluded_paths::contains(&excluded, selection.path) {
+            let missing = Failure::path_missing(selection.path);
+            return Err(Failure { message: format!("{missing}, because the backup excludes it"), ..missing });
+        }
+        let mut outcome = contents.send_files(&dir.join("data"), selection, sink)?;
+        excluded.retain(|path| excluded_paths::is_within(path.as_bytes(), selection.path));
+        if !excluded.is_empty() {
+            outcome.warnings.push(format!(
+                "backup {} excludes {}",
+                backup.id,
+                excluded_paths::list(&excluded)
+            ));
+        }
+        Ok(outcome)
     }
 
     /// Compares uids as a restore does. The names of static PVs are reused, so they prove nothing.

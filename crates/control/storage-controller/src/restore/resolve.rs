@@ -57,8 +57,9 @@ impl Job {
         let better = self.find_better(source).await?;
         // The choice of the copies may have reported some.
         let mut hazards = [self.current().status.hazards.clone(), source.hazards.clone()].concat();
-        let (volumes, planned) =
+        let (mut volumes, planned) =
             check::plan(&self.cx.informers.snapshot(), &self.restore, &source.selected(), &mut hazards)?;
+        volumes.iter_mut().for_each(|volume| volume.excluded_paths = source.excluded_paths(&volume.claim));
         let mut warnings = [source.warnings.clone(), planned].concat();
         warnings.extend(self.check_operators(source, &mut hazards).await?);
         if self.restore.is_copy() && self.restore.spec.no_isolation {

@@ -58,6 +58,8 @@ pub(super) struct Source {
     pub(super) recorded: Vec<Value>,
     /// The data by PVC name.
     pub(super) data: BTreeMap<String, Data>,
+    /// The paths that the backup excludes, or that the undone restore has left alone, by PVC name.
+    pub(super) excluded_paths: BTreeMap<String, Vec<String>>,
     /// The PVCs that must share a node, because one pod of a custom resource mounted them.
     pub(super) claims_by_pod: Vec<Vec<String>>,
     pub(super) warnings: Vec<String>,
@@ -65,6 +67,12 @@ pub(super) struct Source {
 }
 
 impl Source {
+    /// Returns the paths of a PVC that its new data excludes.
+    pub(super) fn excluded_paths(&self, claim: &str) -> Vec<String> {
+        let applies = matches!(self.data.get(claim), Some(Data::Backup { .. } | Data::Trashed(_)));
+        self.excluded_paths.get(claim).filter(|_| applies).cloned().unwrap_or_default()
+    }
+
     /// Adds an object of the original's namespace, unless a copy must not have it.
     pub(super) fn add_object(&mut self, world: &World, restore: &Restore, object: &Value) {
         // A revision names the original's objects, which `helm uninstall` in the copy would delete.
@@ -121,6 +129,8 @@ struct SelectedBackup {
     claims_by_pod: Vec<Vec<String>>,
     /// The PVs whose data is in the backup.
     volumes: Vec<Value>,
+    /// The excluded paths by PVC name.
+    excluded_paths: BTreeMap<String, Vec<String>>,
     warnings: Vec<String>,
 }
 
@@ -228,7 +238,9 @@ impl Search {
         let Ok(selected) = selection::select(&objects, &with_stateless(&objects, &self.restore)) else {
             return Ok(None);
         };
+        let copies = volumes_of(repository, &backup)?.into_iter().filter(|copy| copy.namespace == ns);
         Ok(Some(SelectedBackup {
+            excluded_paths: copies.map(|copy| (copy.claim, copy.excluded_paths)).collect(),
             backup,
             contents,
             namespace,
@@ -366,6 +378,7 @@ impl SelectedBackup {
             backup: Some((self.backup, lock)),
             namespace: self.namespace,
             saved: self.saved,
+            excluded_paths: self.excluded_paths,
             ..source
         })
     }
@@ -469,6 +482,7 @@ impl Job {
         for volume in &undone.status.volumes {
             if volume.had_data {
                 source.data.insert(volume.claim.clone(), Data::Trashed(volume.staged_as.clone()));
+                source.excluded_paths.insert(volume.claim.clone(), volume.excluded_paths.clone());
             } else {
                 source
                     .warnings

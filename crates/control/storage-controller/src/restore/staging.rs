@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::{FutureExt, StreamExt, TryStreamExt};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use node_rpc::{receive, send};
@@ -11,8 +11,8 @@ use plan_core::objects::{name, uid};
 use restic_repo::Transfer;
 use storage_plan::backup::csi::RESTORE_NODE;
 use storage_plan::backup::{Progress, missed};
-use storage_plan::copies::{CopyName, Origin};
-use storage_plan::placement::Location;
+use storage_plan::copies::{CopyName, Origin, Version};
+use storage_plan::placement::{Location, RESTORED_WITHOUT_PATHS};
 use storage_plan::restore::{RestoredVolume, placement};
 use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
@@ -31,6 +31,8 @@ pub(super) struct Target {
     pub(super) node: String,
     pub(super) volume: String,
     pub(super) staged: VolumeSpec,
+    /// The paths of the volume that stay as they are.
+    kept_paths: Vec<String>,
 }
 
 fn is_host_path(volume: &PersistentVolume) -> bool {
@@ -65,7 +67,9 @@ impl Job {
                 staged.backing = volumes::Backing::Image;
             }
         }
-        Ok(Target { node: node.to_owned(), volume: volume_name.to_owned(), staged })
+        let is_in_place = !self.restore.is_copy() && !restored.created;
+        let kept_paths = if is_in_place { restored.excluded_paths.clone() } else { Vec::new() };
+        Ok(Target { node: node.to_owned(), volume: volume_name.to_owned(), staged, kept_paths })
     }
 
     /// Returns whether the replaced data needs no undo.
@@ -76,8 +80,9 @@ impl Job {
     /// Has the node execute a step. The outer error is the connection's, and the inner one the node's.
     pub(super) async fn request(&self, target: &Target, step: ReplaceStep) -> Result<Result<(), String>> {
         let mut stream = self.cx.nodes.open(&target.node, node_rpc::services::REPLACE_VOLUME).await?;
-        let Target { volume, staged, .. } = target.clone();
-        let request = ReplaceRequest { volume, staged, step, is_disposable: self.is_for_branch() };
+        let Target { volume, staged, kept_paths, .. } = target.clone();
+        let request =
+            ReplaceRequest { volume, staged, step, is_disposable: self.is_for_branch(), kept_paths };
         send(&mut stream, &request).await?;
         Ok(receive(&mut stream).await?)
     }
@@ -118,7 +123,8 @@ impl Job {
             volume.staged_as.clone_from(&target.staged.name);
             volume.node.clone_from(&target.node);
             let time = source.backup.as_ref().map(|(backup, _)| backup.started_at);
-            work.push(self.stage_volume(target, data, time, transfer.clone()).boxed());
+            let staging = self.stage_volume(target.clone(), data, time, transfer.clone());
+            work.push(staging.and_then(|()| self.check_kept_paths(target)).boxed());
         }
         // Until its copy is complete, the status names the entry that a cleanup must return to the trash.
         let mut pending = volumes.clone();
@@ -140,6 +146,28 @@ impl Job {
         self.update_status(|status| status.volumes = volumes).await
     }
 
+    /// Fails before the pods stop if the kept paths do not fit, or if the node's release would discard them.
+    async fn check_kept_paths(&self, target: Target) -> Result<()> {
+        if target.kept_paths.is_empty() {
+            return Ok(());
+        }
+        let context =
+            format!("node {} cannot keep the excluded paths of pvc/{}", target.node, target.staged.claim);
+        let checked = self.request(&target, ReplaceStep::CheckKeptPaths).await.context(&context)?;
+        checked.map_err(Error::Rejected).context(&context)
+    }
+
+    /// Keeps the nodes from discarding older copies of a volume, which have the paths that its backup excludes.
+    async fn protect_fuller_copies(&self, target: &Target, backup: &Version) -> Result<()> {
+        let restore = self.current();
+        let volume = restore.status.volumes.iter().find(|volume| volume.claim == target.staged.claim);
+        if restore.is_copy() || volume.is_none_or(|volume| volume.excluded_paths.is_empty()) {
+            return Ok(());
+        }
+        let backup = serde_json::to_string(backup)?;
+        csi::annotate(&self.cx, &target.volume, |_| true, RESTORED_WITHOUT_PATHS, Some(&backup)).await
+    }
+
     async fn stage_volume(
         &self,
         target: Target,
@@ -155,6 +183,7 @@ impl Job {
                 let VolumeSpec { lineage, position, time: stored, .. } =
                     blocking(move || read_spec(&reader, &name)).await?;
                 let staged = VolumeSpec { lineage, position, time: stored.or(time), ..target.staged.clone() };
+                self.protect_fuller_copies(&target, &staged.version()).await?;
                 // A rehearsal must read the repository, and not the snapshots of the original.
                 let related = self.is_for_branch().then(|| volume.clone());
                 let bases = Bases { volume: target.volume.clone(), related };

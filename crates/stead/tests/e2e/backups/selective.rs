@@ -2,6 +2,7 @@
 
 mod access;
 mod copies;
+mod excluded_paths;
 mod in_place;
 mod objects;
 mod options;
