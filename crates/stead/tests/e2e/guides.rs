@@ -12,6 +12,7 @@ mod mysql;
 mod mysql_import;
 mod mysql_lifecycle;
 mod mysql_outage;
+mod offboarding;
 mod passwords;
 mod postgres;
 mod postgres_import;
