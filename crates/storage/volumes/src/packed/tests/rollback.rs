@@ -177,7 +177,7 @@ fn rollback_that_is_killed_while_patching_loses_neither_state() {
         let new = disk.contents("live");
         disk.leave_free(MIB / 2);
         stage(&disk).unwrap();
-        assert!(disk.volumes.unpack_or_patch("live", STAGED).unwrap().is_some());
+        assert!(disk.volumes.unpack_or_patch("live", STAGED, &[]).unwrap().is_some());
         assert!(!disk.volumes.dir.join("live/data").exists());
         disk.volumes.remove_unfinished_copies().unwrap();
         assert!(disk.volumes.has_data("live").unwrap());
