@@ -21,7 +21,8 @@ use self::gaps::Gap;
 pub use self::progress::{Phase, Progress, Retries};
 pub use self::protection::{ProtectedWorkload, Protection, RehearsalUsage};
 pub use self::repository::{
-    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, PASSWORD_KEY, RepositoryServer,
+    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, FORMER_PASSWORD_PREFIX, NEW_PASSWORD_KEY,
+    PASSWORD_KEY, RepositoryServer,
 };
 use self::retention::Retention;
 use crate::meta::namespace;
@@ -116,6 +117,10 @@ pub struct BackupSchedule {
 pub struct BackupScheduleSpec {
     /// The name or URL of a BackupRepository. It may be omitted if there is only one.
     pub repository: String,
+    /// The name or URL of a second BackupRepository. Each backup is stored in one that responds, and then copied to
+    /// the other. That includes manual backups with the same scope. Each repository is verified and pruned by itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub also_to: Option<String>,
     /// The times in cron format, as for a CronJob.
     pub schedule: String,
     /// The time zone of the schedule, such as `Europe/Berlin`. The default is UTC.

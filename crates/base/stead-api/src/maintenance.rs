@@ -1,4 +1,4 @@
-//! The BackupMaintenance kind: one run of listing, verifying or pruning a repository, or of recovering a node.
+//! The BackupMaintenance kind: one operation on a repository, such as a listing, a verification, a prune or a copy.
 
 use std::collections::BTreeMap;
 
@@ -37,6 +37,12 @@ pub struct BackupMaintenanceSpec {
     /// Removes backups, and the data that no other backup uses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prune: Option<PruneSpec>,
+    /// Copies the backups that another repository lacks. They keep their IDs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<CopySpec>,
+    /// Adds or removes a password. Only `stead backup password` creates this operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub password: Option<PasswordSpec>,
     /// Restores a node's volumes after a disaster. Only `stead backup restore` creates this operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recover: Option<RecoverSpec>,
@@ -51,7 +57,41 @@ impl BackupMaintenanceSpec {
         self.list.is_some()
             || self.compare.is_some()
             || self.prune.as_ref().is_some_and(|prune| prune.dry_run)
+            || self.copy.as_ref().is_some_and(|copy| copy.dry_run)
     }
+}
+
+/// The destination of a copy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CopySpec {
+    /// The name or URL of the other BackupRepository.
+    pub to: String,
+    /// Copies in both directions, and only the backups that this BackupSchedule in the same namespace keeps in both.
+    /// Otherwise all backups are copied, and then read back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
+    /// Reports the backups of which the other repository has no intact copy, without copying them.
+    pub dry_run: bool,
+}
+
+/// One step of a change of password. The passwords are in the repository's Secret.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PasswordSpec {
+    /// Whether to remove the passwords in the keys `former-password-*`. Otherwise the one in `new-password` is added.
+    pub remove_former: bool,
+}
+
+/// The backups that both repositories of a schedule have had. One that either lacks now was removed, and is not copied
+/// again.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SharedBackups {
+    /// The restic IDs of the two repositories, sorted. A repository that is created again has another.
+    pub repositories: Vec<String>,
+    /// The IDs of the backups.
+    pub backups: Vec<String>,
 }
 
 /// The data to restore once a node has joined. Volumes that the node already has are kept.
@@ -137,6 +177,12 @@ pub struct BackupMaintenanceStatus {
     /// The IDs of the removed backups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<String>,
+    /// The IDs of the copied backups.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copied: Vec<String>,
+    /// The state from which a schedule's next copy continues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared: Option<SharedBackups>,
     /// The IDs of the backups that cannot be restored completely.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<String>,

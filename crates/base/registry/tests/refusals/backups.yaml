@@ -46,6 +46,12 @@ made:
 - when: {spec: {verify: null, prune: {cluster: other, retention: {keepLast: 1}}}}
   then:
   - "spec.prune.cluster: Forbidden: may be set only in the namespace kube-system"
+- when: {spec: {verify: null, password: {removeFormer: true}}}
+  then:
+  - "spec.password: Forbidden: may be set only in the namespace kube-system"
+- when: {spec: {verify: null, copy: {dryRun: true}}}
+  then:
+  - "spec.copy.to: Required value: must name a BackupRepository"
 ---
 plural: snapshotschedules
 made:

@@ -9,6 +9,10 @@ use crate::meta::name;
 
 /// The key of the password in a repository's Secret.
 pub const PASSWORD_KEY: &str = "password";
+/// The key of a password that is being added to the repository.
+pub const NEW_PASSWORD_KEY: &str = "new-password";
+/// The start of the keys of the passwords that are being removed from the repository.
+pub const FORMER_PASSWORD_PREFIX: &str = "former-password-";
 
 /// A restic repository in a directory, an S3 bucket, or on an SFTP or REST server. Deleting the object deletes no
 /// backups.
@@ -69,6 +73,9 @@ pub struct BackupRepositoryStatus {
     /// The IDs of the backups that objects refer to, and that cannot be restored completely.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged_backups: Vec<String>,
+    /// The IDs of the backups that objects record in another repository, and of which this one has a copy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub copied_backups: Vec<String>,
     /// The server of a remote repository. It is unset for Amazon's default endpoints.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server: Option<RepositoryServer>,

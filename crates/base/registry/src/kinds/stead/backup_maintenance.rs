@@ -18,14 +18,14 @@ pub(crate) static KIND: Kind = super::kind(
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Operation", "string", "list, verify, prune or recover."),
+    column("Operation", "string", "list, verify, prune, copy, password or recover."),
     column("Repository", "string", "The name or URL of the BackupRepository."),
     column("Status", "string", "The phase of the operation."),
     AGE,
 ];
 
 fn operations(spec: &Value) -> Vec<&'static str> {
-    ["list", "verify", "prune", "recover", "compare"]
+    ["list", "verify", "prune", "copy", "password", "recover", "compare"]
         .into_iter()
         .filter(|operation| !spec[*operation].is_null())
         .collect()
@@ -33,12 +33,16 @@ fn operations(spec: &Value) -> Vec<&'static str> {
 
 fn validate(errors: &mut Errors, path: &Path, maintenance: &Value) {
     if operations(&maintenance["spec"]).len() != 1 {
-        errors.add(FieldError::required(path, "exactly one of list, verify and prune must be set"));
+        errors.add(FieldError::required(path, "exactly one of list, verify, prune and copy must be set"));
     }
-    for operation in ["recover", "compare"] {
+    for operation in ["password", "recover", "compare"] {
         if !maintenance["spec"][operation].is_null() {
             super::require_system_namespace(errors, &path.child(operation), maintenance);
         }
+    }
+    let copy = &maintenance["spec"]["copy"];
+    if !copy.is_null() && text(&copy["to"]).is_empty() {
+        errors.add(FieldError::required(&path.child("copy").child("to"), "must name a BackupRepository"));
     }
     let (prune, path) = (&maintenance["spec"]["prune"], path.child("prune"));
     super::check_retention(errors, &path.child("retention"), &prune["retention"]);

@@ -38,6 +38,12 @@ fn validate(errors: &mut Errors, path: &Path, schedule: &Value) {
         errors.add(FieldError::too_long(&Path::new("metadata").child("name"), MAX_NAME_LEN));
     }
     super::backup::validate(errors, path, schedule);
+    if let Some(second) = spec["alsoTo"].as_str()
+        && (second.is_empty() || second == text(&spec["repository"]))
+    {
+        let message = "must name another BackupRepository than spec.repository";
+        errors.add(FieldError::invalid(&path.child("alsoTo"), second, message));
+    }
     super::restore::check_rehearsal(errors, &path.child("rehearsal"), schedule);
     super::check_schedule(errors, path, spec);
     super::check_retention(errors, &path.child("retention"), &spec["retention"]);
