@@ -66,6 +66,7 @@ impl Repository {
         let mut prune =
             Prune { files: &self.files, lock, inventory, progress, result, protected: HashSet::new() };
         prune.run(roots, &expired, dry_run).map_err(self.map_error())?;
+        prune.result.damaged_backups = self.backup_ids(prune.result.damaged_backups)?;
         Ok(Pruned { protected_files: prune.protected.len(), ..prune.result })
     }
 }

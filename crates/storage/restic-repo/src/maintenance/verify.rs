@@ -80,7 +80,8 @@ impl Repository {
         let roots: Roots = selected.map(|backup| (backup.snapshot, backup.tree)).collect();
         let is_whole = roots.len() == all.len();
         let check = Check { files: &self.files, roots, share, is_whole, is_writable: lock.is_some() };
-        check.run(&mut Progress::new(observer)).map_err(self.map_error())
+        let verified = check.run(&mut Progress::new(observer)).map_err(self.map_error())?;
+        Ok(Verified { damaged_backups: self.backup_ids(verified.damaged_backups)?, ..verified })
     }
 }
 
