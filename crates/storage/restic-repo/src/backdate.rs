@@ -26,6 +26,7 @@ impl Repository {
             self.files.read(Kind::Snapshot, &backup.snapshot).map_err(self.map_error())?;
         snapshot.time -= age;
         snapshot.catalog = catalog;
+        snapshot.stead_id = None;
         if let Some(summary) = &mut snapshot.summary {
             summary.backup_start -= age;
             summary.backup_end -= age;

@@ -72,7 +72,7 @@ fn decode(record: &[u8]) -> Blob {
     }
 }
 
-/// A set of the numbers that a table had at one time.
+/// A set of the numbers of a table. A concurrent backup can add more to a table that is cached.
 #[derive(Debug, Default)]
 pub(crate) struct Numbers(Vec<u8>);
 
@@ -82,11 +82,12 @@ impl Numbers {
     }
 
     pub(crate) fn insert(&mut self, number: u32) {
+        self.0.resize(self.0.len().max(number as usize / 8 + 1), 0);
         self.0[number as usize / 8] |= 1 << (number % 8);
     }
 
     pub(crate) fn contains(&self, number: u32) -> bool {
-        self.0[number as usize / 8] & 1 << (number % 8) != 0
+        self.0.get(number as usize / 8).is_some_and(|bits| bits & 1 << (number % 8) != 0)
     }
 
     /// Returns the blobs of a pack that are in the set.

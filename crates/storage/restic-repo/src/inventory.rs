@@ -15,9 +15,11 @@ use crate::storage::{EncryptedFiles, Kind, NO_ID, StorageError};
 pub(crate) const MAX_BLOBS_PER_FILE: usize = 50_000;
 /// A smaller index is read again by each operation.
 const MIN_CACHED_BLOBS: usize = 250_000;
+/// A schedule with two repositories uses both for each backup.
+const MAX_CACHED_INVENTORIES: usize = 2;
 
-/// The last large inventory, with the location of its repository.
-static CACHE: Mutex<Option<(String, Inventory)>> = Mutex::new(None);
+/// The last large inventories, newest first, with the locations of their repositories.
+static CACHE: Mutex<Vec<(String, Inventory)>> = Mutex::new(Vec::new());
 
 /// The identity of a blob. The ID alone is ambiguous, because a file can have the same bytes as a directory listing.
 pub(crate) type BlobKey = (pack::Kind, Id);
@@ -69,13 +71,16 @@ impl Inventory {
     /// Like [`Inventory::read`], but may skip the files that this process has read before. Their names are checksums.
     pub(crate) fn read_cached(files: &EncryptedFiles) -> Result<Self, StorageError> {
         let location = &files.storage.0.display_name;
-        let cached = CACHE.lock().take_if(|(cached, _)| cached == location);
+        let cached = CACHE.lock().extract_if(.., |(cached, _)| cached == location).next();
         let inventory =
             cached.map_or_else(|| Self::read(files), |(_, inventory)| inventory.refresh(files))?;
         let blobs: usize = inventory.listings.iter().map(|(_, file)| file.blob_count()).sum();
         // A table never shrinks, so it is replaced once half of it is outdated.
         if blobs >= MIN_CACHED_BLOBS.max(inventory.table.count() / 2) {
-            *CACHE.lock() = Some((location.clone(), inventory.clone()));
+            let mut cache = CACHE.lock();
+            cache.retain(|(cached, _)| cached != location);
+            cache.insert(0, (location.clone(), inventory.clone()));
+            cache.truncate(MAX_CACHED_INVENTORIES);
         }
         Ok(inventory)
     }

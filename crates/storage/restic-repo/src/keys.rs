@@ -20,7 +20,12 @@ pub(crate) fn unlock(storage: &Storage, password: &str) -> Result<Option<Key>, S
     let config = storage.read(Kind::Config, &NO_ID)?;
     let mut damage = None;
     for (id, _) in storage.list(Kind::Key)? {
-        match open(&storage.read(Kind::Key, &id)?, password) {
+        let file = match storage.read(Kind::Key, &id) {
+            // A change of password has removed it.
+            Err(StorageError::Missing(_)) => continue,
+            file => file?,
+        };
+        match open(&file, password) {
             // An interrupted initialization leaves a key file that does not belong to the config.
             Ok(Some(key)) => match key.decrypt(&config) {
                 Ok(_) => return Ok(Some(key)),
@@ -41,7 +46,8 @@ pub(crate) fn remember(file: Id, password: &str, key: &Key) {
     }
 }
 
-fn open(file: &[u8], password: &str) -> Result<Option<Key>, FormatError> {
+/// Returns the master key in a key file, or `None` if the password is wrong.
+pub(crate) fn open(file: &[u8], password: &str) -> Result<Option<Key>, FormatError> {
     let digests = (Id::digest(file), Id::digest(password.as_bytes()));
     let mut cache = CACHE.lock();
     if let Some(key) = cache.get(&digests) {

@@ -45,6 +45,7 @@ mod maintenance;
 mod origin;
 mod packer;
 mod parent;
+mod passwords;
 mod probe;
 pub mod remote;
 mod repository;
@@ -65,8 +66,9 @@ pub use restic_location::{endpoint, settings};
 
 pub use error::Error;
 pub use lock::Lock;
-pub use maintenance::{Observer, Pruned, Share, Verified};
+pub use maintenance::{Copied, Observer, Pruned, Share, Verified};
 pub use origin::Origin;
+pub use passwords::RemainingKeys;
 pub use remote::Source;
 pub use repository::{Backup, Repository};
 pub use repository_location::RepositoryLocation;

@@ -146,6 +146,12 @@ impl Lock {
         !HELD.lock().is_empty()
     }
 
+    /// Returns whether these files have the lock. They are then those of its repository, whatever their location.
+    pub(crate) fn is_in(&self, files: &EncryptedFiles) -> Result<bool, StorageError> {
+        let current = self.file.current.lock();
+        Ok(files.storage.list(Kind::Lock)?.iter().any(|(id, _)| *id == current.0))
+    }
+
     /// Fails unless the lock has been held without interruption.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.file.check().map(drop)

@@ -1,9 +1,10 @@
-//! Verifies and prunes repositories.
+//! Verifies, prunes and copies the backups of repositories.
 //!
 //! Pruning does not use `rustic_core`. Version 0.13 identifies a used blob by its ID without its type, so it deletes a
 //! directory listing or a file if another blob has the same bytes, and any pod can write such a file.
 
 mod check;
+mod copy;
 mod plan;
 mod prune;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod verify;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+pub use copy::Copied;
 pub use prune::Pruned;
 pub use verify::{Share, Verified};
 

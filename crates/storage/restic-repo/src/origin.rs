@@ -50,9 +50,9 @@ impl Backup {
         }
     }
 
-    /// Returns the full snapshot ID.
+    /// Returns the ID of which [`Backup::id`] is the start.
     pub fn full_id(&self) -> String {
-        self.snapshot.to_string()
+        self.first_snapshot.to_string()
     }
 
     /// Returns the names of the volumes whose absence makes the backup partial.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use blocks::chunker::Chunker;
 use jiff::{SignedDuration, Timestamp};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::error::Error;
@@ -30,7 +31,7 @@ const SHORT_ID_LEN: usize = 8;
 /// One backup.
 #[derive(Clone, Debug)]
 pub struct Backup {
-    /// The short snapshot ID.
+    /// The short ID of its snapshot. A copy that stead has made keeps the ID of its original.
     pub id: String,
     /// The time at which the backup started.
     pub started_at: Timestamp,
@@ -50,6 +51,8 @@ pub struct Backup {
     pub catalog: Value,
     /// The full snapshot ID.
     pub(crate) snapshot: Id,
+    /// The same, or in a copy that of its original.
+    pub(crate) first_snapshot: Id,
     pub(crate) tree: Id,
 }
 
@@ -69,6 +72,7 @@ pub(crate) struct NewBackup {
 pub struct Repository {
     pub(crate) files: EncryptedFiles,
     pub(crate) chunker: Arc<Chunker>,
+    id: Id,
     /// See [`Repository::owned_by`].
     cluster: Option<String>,
     /// See [`Repository::own_only`].
@@ -161,7 +165,7 @@ impl Repository {
         let mut files = EncryptedFiles { storage, key, compresses: false, local_dir: None };
         let config: Config = files.read(Kind::Config, &NO_ID)?;
         files.compresses = config.compresses()?;
-        Ok(Self { chunker: Arc::new(config.chunker()?), files, cluster: None, marker: None })
+        Ok(Self { chunker: Arc::new(config.chunker()?), files, id: config.id, cluster: None, marker: None })
     }
 
     /// Hides the snapshots of other programs from [`Repository::list`] and [`Repository::find`]. `marker` is a file in
@@ -189,6 +193,11 @@ impl Repository {
     /// Returns the location as the user specified it.
     pub fn location(&self) -> &str {
         &self.files.storage.0.display_name
+    }
+
+    /// Returns the random ID that the repository got when it was created.
+    pub fn id(&self) -> String {
+        self.id.to_string()
     }
 
     pub(crate) fn map_error(&self) -> impl Fn(StorageError) -> Error {
@@ -235,10 +244,17 @@ impl Repository {
             catalog: backup.catalog,
             summary: Some(backup.summary),
             description: Some(backup.description),
+            stead_id: None,
         };
         self.remove_abandoned(&snapshot.hostname)?;
+        let id = self.write_snapshot(lock, &snapshot)?;
+        Ok(backup_from_snapshot((id, snapshot)))
+    }
+
+    /// Writes a snapshot file, unless `lock` has been lost.
+    pub(crate) fn write_snapshot(&self, lock: &Lock, snapshot: &impl Serialize) -> Result<Id, Error> {
         lock.check().map_err(self.map_error())?;
-        let id = self.files.write(Kind::Snapshot, &snapshot).map_err(self.map_error())?;
+        let id = self.files.write(Kind::Snapshot, snapshot).map_err(self.map_error())?;
         // This process may have been paused for a whole prune since the first check.
         if let Err(lost @ StorageError::LockLost) = lock.check() {
             self.files
@@ -247,7 +263,7 @@ impl Repository {
                 .and(Err::<(), _>(lost))
                 .map_err(self.map_error())?;
         }
-        Ok(backup_from_snapshot((id, snapshot)))
+        Ok(id)
     }
 
     /// Removes unfinished snapshots that an earlier version left on this host. Backups in progress are kept, regardless
@@ -289,7 +305,22 @@ impl Repository {
         }
         // The checkpoints of a backup have its start time.
         backups.sort_by_cached_key(|backup| (backup.started_at, backup.finished_at, backup.id.clone()));
+        // Two concurrent copies can both have written a backup.
+        backups.dedup_by_key(|backup| backup.first_snapshot);
         Ok(backups)
+    }
+
+    /// Replaces the short IDs of snapshots with those of their backups, which differ for copies.
+    pub(crate) fn backup_ids(&self, mut ids: Vec<String>) -> Result<Vec<String>, Error> {
+        if ids.is_empty() {
+            return Ok(ids);
+        }
+        for (file, snapshot) in self.snapshots()? {
+            if let Some(id) = ids.iter_mut().find(|id| **id == short_id(&file)) {
+                *id = short_id(&snapshot.stead_id.unwrap_or(file));
+            }
+        }
+        Ok(ids)
     }
 
     /// Returns whether the root of a backup has this file. `cache` keeps the index between calls.
@@ -309,7 +340,8 @@ impl Repository {
     pub fn find(&self, id_prefix: Option<&str>) -> Result<Backup, Error> {
         let mut backups = self.list()?;
         if let Some(id_prefix) = id_prefix {
-            backups.retain(|entry| entry.snapshot.to_string().starts_with(id_prefix));
+            let matches = |id: &Id| id.to_string().starts_with(id_prefix);
+            backups.retain(|entry| matches(&entry.first_snapshot) || matches(&entry.snapshot));
             if backups.len() > 1 {
                 return Err(self.unknown_backup(id_prefix));
             }
@@ -344,8 +376,9 @@ pub(crate) fn short_id(snapshot: &Id) -> String {
 
 pub(crate) fn backup_from_snapshot((id, snapshot): (Id, Snapshot)) -> Backup {
     let summary = snapshot.summary.unwrap_or_default();
+    let first_snapshot = snapshot.stead_id.unwrap_or(id);
     Backup {
-        id: short_id(&id),
+        id: short_id(&first_snapshot),
         started_at: snapshot.time,
         finished_at: summary.backup_end.max(snapshot.time),
         host: snapshot.hostname,
@@ -355,6 +388,7 @@ pub(crate) fn backup_from_snapshot((id, snapshot): (Id, Snapshot)) -> Backup {
         tags: snapshot.tags,
         catalog: snapshot.catalog,
         snapshot: id,
+        first_snapshot,
         tree: snapshot.tree,
     }
 }
@@ -433,6 +467,7 @@ pub(crate) mod tests {
                 summary: None,
                 catalog: Value::Null,
                 description: Some(String::new()),
+                stead_id: None,
             };
             repository.files.write(Kind::Snapshot, &other).unwrap();
         }

@@ -9,7 +9,7 @@ use super::id::Id;
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Config {
     version: u32,
-    id: Id,
+    pub(crate) id: Id,
     /// The chunker polynomial in hexadecimal.
     chunker_polynomial: String,
 }

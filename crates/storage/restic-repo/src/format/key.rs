@@ -99,6 +99,16 @@ impl KeyFile {
         let [encrypt, k, r] = [&bytes[..32], &bytes[32..48], &bytes[48..]].map(<[u8]>::to_vec);
         let master = serde_json::to_vec(&MasterKey { mac: Mac { k, r }, encrypt });
         let master = master.map_err(|error| FormatError(error.to_string()))?;
+        Ok((Self::protect(&master, password)?, Key::new(&bytes)))
+    }
+
+    /// Returns a key file with the same master key for the password `new`, or `None` if `current` is wrong.
+    pub(crate) fn with_password(&self, current: &str, new: &str) -> Result<Option<Self>, FormatError> {
+        let master = self.derive_key(current)?.decrypt(&self.data).ok();
+        master.map(|master| Self::protect(&master, new)).transpose()
+    }
+
+    fn protect(master: &[u8], password: &str) -> Result<Self, FormatError> {
         let mut file = Self {
             created: Some(Timestamp::now()),
             kdf: "scrypt".to_owned(),
@@ -109,8 +119,8 @@ impl KeyFile {
             salt: rand::random::<[u8; 64]>().to_vec(),
             data: Vec::new(),
         };
-        file.data = file.derive_key(password)?.encrypt(&master);
-        Ok((file, Key::new(&bytes)))
+        file.data = file.derive_key(password)?.encrypt(master);
+        Ok(file)
     }
 
     /// Decrypts the master key. Returns `None` if the password is wrong.

@@ -30,6 +30,10 @@ pub(crate) struct Snapshot {
     /// A machine-readable description, which restic ignores too.
     #[serde(default, skip_serializing_if = "Value::is_null")]
     pub(crate) catalog: Value,
+    /// In a copy, the ID of the first snapshot, by which stead knows the backup. restic's own field `original` cannot
+    /// serve, because `restic rewrite` also sets it for other contents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stead_id: Option<Id>,
 }
 
 /// The statistics of a backup, in restic's format.

@@ -1,4 +1,6 @@
+mod copies;
 mod memory;
+mod passwords;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
