@@ -156,7 +156,11 @@ fn describe_newest(backups: &[Backup], verdicts: &[Verdict]) -> String {
     }
 }
 
-fn candidate(catalog: &mut Catalog<'_>, ancestry: &Ancestry, backup: &Backup) -> Result<Candidate> {
+pub(super) fn candidate(
+    catalog: &mut Catalog<'_>,
+    ancestry: &Ancestry,
+    backup: &Backup,
+) -> Result<Candidate> {
     let Origin { cluster, namespace, schedule, .. } = backup.origin();
     Ok(Candidate {
         id: backup.full_id(),
@@ -202,15 +206,15 @@ pub(super) fn completed(message: String) -> Status {
     Status { phase: Phase::Completed, message, ..Status::default() }
 }
 
-fn damaged(message: String, damaged: Vec<String>) -> Status {
+pub(super) fn damaged(message: String, damaged: Vec<String>) -> Status {
     Status { phase: Phase::Failed, reason: Some(DAMAGED.to_owned()), message, damaged, ..Status::default() }
 }
 
-fn count(backups: usize) -> String {
+pub(super) fn count(backups: usize) -> String {
     format!("{backups} backup{}", if backups == 1 { "" } else { "s" })
 }
 
-fn abbreviate(names: &[String]) -> String {
+pub(super) fn abbreviate(names: &[String]) -> String {
     match names.split_at_checked(MAX_NAMED) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),

@@ -96,7 +96,16 @@ fn shared_volume(world: &World, workload: Workload<'_>) -> Option<Finding> {
 fn protect_all(world: &World, category: super::Category, ns: &str, message: &str) -> Finding {
     let arguments = match world.is_hidden("BackupRepository") {
         true => format!("protect{}", namespace_flag(ns)),
-        false if world.backup_repositories.len() == 1 => "protect".to_owned(),
+        false
+            if storage_plan::backup::resolve_repository(
+                world,
+                storage_plan::backup::SYSTEM_NAMESPACE,
+                "",
+            )
+            .is_ok() =>
+        {
+            "protect".to_owned()
+        }
         false => "protect --backup-to REPOSITORY".to_owned(),
     };
     Finding::new(category, message, &arguments)

@@ -30,8 +30,9 @@ use plan_core::{Key, World};
 
 use super::gaps::GapKind;
 use super::maintenance::MaintenanceExt;
+use super::pair::with_copies;
 use super::site::Site;
-use super::{Backup, LastBackup, Phase, selection};
+use super::{Backup, LastBackup, Phase, resolve_repository, selection};
 use crate::clock::is_future;
 use crate::restore::is_ephemeral_claim;
 
@@ -44,8 +45,9 @@ pub struct Catalog<'w> {
     now: Timestamp,
     /// The repositories inside the cluster, by name.
     sites: BTreeMap<&'w str, Site>,
-    /// The IDs that verifications and prunes have reported, which the next check of their repository also finds.
-    lost: BTreeSet<&'w str>,
+    /// The IDs that verifications and prunes have reported, which the next check of their repository also finds. Each
+    /// follows the name of that repository, if it is known.
+    lost: BTreeSet<(Option<&'w str>, &'w str)>,
 }
 
 impl<'w> Catalog<'w> {
@@ -55,10 +57,12 @@ impl<'w> Catalog<'w> {
         let sites = repositories.filter_map(|one| Some((name(&one.metadata), Site::of(world, one)?)));
         let mut lost = BTreeSet::new();
         for run in world.backup_maintenances.iter().filter(|run| !run.spec.is_query()) {
-            lost.extend(run.status.removed.iter().map(String::as_str));
+            let repository = resolve_repository(world, namespace(&run.metadata), &run.spec.repository);
+            let repository = repository.ok().map(|found| name(&found.metadata));
+            lost.extend(run.status.removed.iter().map(|id| (repository, id.as_str())));
             // A later run knows whether the damage has been repaired.
             if run.needs_attention(world) {
-                lost.extend(run.status.damaged.iter().map(String::as_str));
+                lost.extend(run.status.damaged.iter().map(|id| (repository, id.as_str())));
             }
         }
         Self { world, now, sites: sites.collect(), lost }
@@ -75,7 +79,8 @@ impl<'w> Catalog<'w> {
         let status = found.into_iter().map(|found| &found.status);
         let mut checked =
             status.flat_map(|status| status.missing_backups.iter().chain(&status.damaged_backups));
-        self.lost.contains(id) || checked.any(|other| other == id)
+        [Some(repository), None].into_iter().any(|place| self.lost.contains(&(place, id)))
+            || checked.any(|other| other == id)
     }
 
     /// Returns the backup of a workload. If its PVCs have different ones, that is the oldest of them.
@@ -120,7 +125,7 @@ impl<'w> Catalog<'w> {
         if matches!(source, Some(Err(gap)) if gap.kind == GapKind::Skipped) {
             return Err(Problem::new(Reason::Skipped, format!("backups skip pvc/{}", key.name)));
         }
-        let mut backups = self.containing(claim)?;
+        let mut backups = with_copies(self.world, self.containing(claim)?);
         backups.retain(|backup| self.site(&backup.repository).is_none_or(|site| !site.claims.contains(&key)));
         if backups.is_empty() {
             let message = format!("pvc/{} stores its own backups", key.name);
@@ -136,7 +141,7 @@ impl<'w> Catalog<'w> {
     /// Returns the reason if there is none.
     pub fn all_of_cluster(&self) -> Result<Vec<UsableBackup>, Problem> {
         let backups = self.world.backups.iter().filter(|backup| backup.scope().is_none());
-        self.usable(backups.filter_map(|backup| completed(backup)).collect())
+        self.usable(with_copies(self.world, backups.filter_map(|backup| completed(backup)).collect()))
     }
 
     fn reported(&self, kind: &str, meta: &ObjectMeta) -> Option<Coverage> {
@@ -164,7 +169,11 @@ impl<'w> Catalog<'w> {
         if members.is_empty() {
             // Without data, a backup of the object itself is complete.
             let recorded = LastBackup::of(owner).map(UsableBackup::from);
-            return self.usable(Vec::from_iter(recorded))?.into_iter().next().ok_or_else(never);
+            return self
+                .usable(with_copies(self.world, Vec::from_iter(recorded)))?
+                .into_iter()
+                .next()
+                .ok_or_else(never);
         }
         let mut needed = members.remove(&None).unwrap_or_default();
         let members: Vec<_> = members.into_values().map(oldest).collect();

@@ -183,9 +183,12 @@ impl BackupExt for Backup {
 /// Returns the backups of the same scope and repository that finished later.
 fn successors<'w>(backup: &'w Backup, world: &'w World) -> impl Iterator<Item = &'w Backup> {
     let repository = &backup.status.repository;
+    let pair = super::pair::Pair::of_backup(world, backup);
     world.backups.in_namespace(namespace(&backup.metadata)).map(|other| &**other).filter(move |other| {
         other.scope() == backup.scope()
-            && (repository.is_empty() || other.status.repository == *repository)
+            && (repository.is_empty()
+                || other.status.repository == *repository
+                || pair.is_some_and(|pair| pair.has(repository) && pair.has(&other.status.repository)))
             && other.finished_at() > backup.finished_at()
             && !crate::clock::was_written_before(&other.metadata, &backup.metadata)
     })

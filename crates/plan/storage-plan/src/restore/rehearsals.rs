@@ -74,7 +74,10 @@ impl Planner for RehearsalPlanner {
             && let Some(selected) = select(world, schedule, latest, &finished, usage.bytes)
         {
             let spec = RestoreSpec {
-                repository: Some(schedule.spec.repository.clone()),
+                repository: Some(match schedule.spec.also_to {
+                    Some(_) => latest.status.repository.clone(),
+                    None => schedule.spec.repository.clone(),
+                }),
                 backup: Some(latest.status.id.clone()),
                 ..selected
             };
