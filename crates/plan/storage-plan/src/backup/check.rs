@@ -37,9 +37,18 @@ pub(super) fn do_plan(repository: &BackupRepository, now: Timestamp, plan: &mut 
 ///
 /// A check must call this before it lists the repository, or a backup that finishes meanwhile seems missing.
 pub fn recorded_ids(world: &World, repository: &str) -> BTreeSet<String> {
+    recorded(world, |other| other == repository)
+}
+
+/// Returns the IDs of the backups that objects record in the other repositories. This one may have copies of them.
+pub fn recorded_elsewhere(world: &World, repository: &str) -> BTreeSet<String> {
+    recorded(world, |other| other != repository)
+}
+
+fn recorded(world: &World, is_selected: impl Fn(&str) -> bool) -> BTreeSet<String> {
     let sets = world.stateful_sets.iter().map(|set| &set.metadata);
     let records = sets.chain(world.claims.iter().map(|claim| &claim.metadata)).filter_map(LastBackup::of);
-    let annotated = records.filter(|last| last.repository == repository).map(|last| last.id);
-    let backups = world.backups.iter().filter(|backup| backup.status.repository == repository);
+    let annotated = records.filter(|last| is_selected(&last.repository)).map(|last| last.id);
+    let backups = world.backups.iter().filter(|backup| is_selected(&backup.status.repository));
     annotated.chain(backups.map(|backup| backup.status.id.clone())).filter(|id| id.len() == ID_LEN).collect()
 }

@@ -1,5 +1,6 @@
-//! Decides when a repository is verified or pruned, and which backups expire.
+//! Decides when a repository is verified, pruned or copied, and which backups expire.
 
+pub mod copy;
 pub mod expiry;
 mod plan;
 
@@ -8,9 +9,9 @@ pub use stead_api::maintenance::*;
 
 /// The reasons for which an operation needs attention.
 pub mod reasons {
-    /// A verification or a prune is running or waits for a lock, or a disaster recovery waits for a node.
+    /// A verification, a prune or a copy is running or waits for a lock, or a disaster recovery waits for a node.
     pub const IN_PROGRESS: &str = "MaintenanceInProgress";
-    /// The latest verification or prune could not access the repository.
+    /// The latest verification, prune, copy or change of password could not access a repository.
     pub const FAILED: &str = "MaintenanceFailed";
     /// The operation found corrupt or missing data.
     pub const DAMAGED: &str = "RepositoryDamaged";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use plan_core::World;
 use plan_core::objects::name;
 
-use super::BackupRepository;
+use super::{BackupRepository, BackupScheduleSpec, SYSTEM_NAMESPACE};
 
 /// The reason why a reference selects no repository.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl fmt::Display for RepositoryError {
 impl std::error::Error for RepositoryError {}
 
 /// Returns the repository that an object in `namespace` refers to by name or URL. An empty reference selects the only
-/// repository that the namespace may use.
+/// repository that the namespace may use, or else the [`default_repository`].
 ///
 /// # Errors
 ///
@@ -57,6 +57,14 @@ pub fn resolve_repository<'w>(
         return Err(RepositoryError::NotFound(reference.to_owned()));
     }
     found.retain(|repository| repository.allows(namespace));
+    if reference.is_empty() && found.len() > 1 {
+        let schedules = [namespace, SYSTEM_NAMESPACE].map(|one| world.backup_schedules.in_namespace(one));
+        let specs: Vec<_> = schedules.into_iter().flatten().map(|schedule| &schedule.spec).collect();
+        let candidates: Vec<_> = found.iter().map(|repository| &***repository).collect();
+        if let Some(index) = default_repository(&candidates, &specs) {
+            return Ok(found[index]);
+        }
+    }
     match found[..] {
         [] => Err(RepositoryError::NotAllowed(namespace.to_owned())),
         [only] => Ok(only),
@@ -64,4 +72,20 @@ pub fn resolve_repository<'w>(
             found.iter().map(|each| name(&each.metadata).to_owned()).collect(),
         )),
     }
+}
+
+/// Returns the index of the repository that serves if none is named: the only one that is no schedule's second one, or
+/// the only such one that a schedule names.
+pub fn default_repository(all: &[&BackupRepository], schedules: &[&BackupScheduleSpec]) -> Option<usize> {
+    let is_second = |index: &usize| {
+        schedules.iter().filter_map(|spec| spec.also_to.as_ref()).any(|second| all[*index].matches(second))
+    };
+    let is_scheduled = |index: &usize| {
+        schedules.iter().any(|spec| !spec.repository.is_empty() && all[*index].matches(&spec.repository))
+    };
+    let mut candidates: Vec<usize> = (0..all.len()).filter(|index| !is_second(index)).collect();
+    if candidates.len() > 1 {
+        candidates.retain(is_scheduled);
+    }
+    candidates.pop().filter(|_| candidates.is_empty())
 }

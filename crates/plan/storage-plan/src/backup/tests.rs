@@ -1,6 +1,7 @@
 //! Runs the planners of a protection together, over days and weeks.
 
 mod hourly;
+mod pairs;
 mod records;
 
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use plan_core::objects::{name, namespace};
 use plan_core::{EventType, Plan, World};
 
 use super::{Failure, HasStatus, Next, Operation, RECONNECT_TIMEOUT, Reason, milliseconds};
-use crate::backup::{Backup, BackupExt, BackupStatus, Phase, Retries, resolve_repository};
+use crate::backup::{Backup, BackupExt, BackupStatus, Phase, Retries, pair, resolve_repository};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 /// The time for which an unavailable repository is retried.
@@ -48,10 +48,12 @@ impl Operation for Backup {
     fn next_step(&self, world: &World, now: Timestamp) -> Next<Attempt> {
         let status = &self.status;
         let retries = self.status.retries.unwrap_or_default();
-        let repository = match resolve_repository(world, namespace(&self.metadata), &self.spec.repository) {
+        let requested = resolve_repository(world, namespace(&self.metadata), &self.spec.repository);
+        let repository = match (pair::preferred_fallback(world, self), requested) {
+            (Some(second), _) => second.to_owned(),
             _ if !status.repository.is_empty() => status.repository.clone(),
-            Ok(found) => name(&found.metadata).to_owned(),
-            Err(error) => return Next::Fail(Reason::Misconfigured, error.to_string()),
+            (_, Ok(found)) => name(&found.metadata).to_owned(),
+            (_, Err(error)) => return Next::Fail(Reason::Misconfigured, error.to_string()),
         };
         if let Some(other) = self.queued_behind(world) {
             let message = format!("waiting for backup/{other} to finish");
@@ -77,10 +79,14 @@ impl Operation for Backup {
         Next::Run(Attempt { start, repository, may_repeat: retries.interruptions < MAX_INTERRUPTIONS })
     }
 
-    fn after_failure(&self, _world: &World, failure: &Failure, now: Timestamp) -> Plan {
+    fn after_failure(&self, world: &World, failure: &Failure, now: Timestamp) -> Plan {
         let reason = failure.reason;
         let message = &failure.message;
         let mut retries = self.status.retries.unwrap_or_default();
+        let second = pair::fallback(world, self).filter(|_| reason.is_of_repository());
+        if let Some(second) = second.filter(|second| pair::is_up(world, second)) {
+            return turn_to(self, second, failure);
+        }
         match reason {
             Reason::Queued => _ = failure.charge(&mut retries.queued_milliseconds, RESTORE_TIMEOUT),
             Reason::Interrupted => {
@@ -90,7 +96,10 @@ impl Operation for Backup {
             _ if reason.is_transient() && failure.duration > LONG_ATTEMPT => retries.failing_milliseconds = 0,
             _ if reason.is_transient() && failure.charge(&mut retries.failing_milliseconds, RETRY_PERIOD) => {
             }
-            _ => return finish(self, Phase::Failed, reason.as_str(), message, now, |_| ()),
+            _ => {
+                let fail = || finish(self, Phase::Failed, reason.as_str(), message, now, |_| ());
+                return second.map_or_else(fail, |second| turn_to(self, second, failure));
+            }
         }
         let message = if reason == Reason::Queued { message.clone() } else { format!("retrying: {message}") };
         failure.retry(&BACKOFF, report(self, reason, message, Some(retries)))
@@ -99,6 +108,19 @@ impl Operation for Backup {
     fn waits_for_node(&self, world: &World, node: &str, elapsed: Duration) -> bool {
         elapsed < RECONNECT_TIMEOUT && world.nodes.get("", node).is_some_and(|node| !is_out_of_service(node))
     }
+}
+
+/// Continues a backup in the second repository of its schedule.
+fn turn_to(backup: &Backup, second: &str, failure: &Failure) -> Plan {
+    let message = format!("continuing in repository {second}: {}", failure.message);
+    let mut plan = backup.update(|status| {
+        second.clone_into(&mut status.repository);
+        status.reason = failure.reason.as_str().to_owned();
+        status.message.clone_from(&message);
+        status.retries = None;
+    });
+    plan.record(&object_ref(backup), EventType::Warning, failure.reason.as_str(), message);
+    plan
 }
 
 fn report(backup: &Backup, reason: Reason, message: String, retries: Option<Retries>) -> Plan {

@@ -56,6 +56,14 @@ impl Reason {
         }
     }
 
+    /// Returns whether this is a fault of the repository, which another one need not have.
+    pub(super) fn is_of_repository(self) -> bool {
+        matches!(
+            self,
+            Self::Misconfigured | Self::Missing | Self::WrongPassword | Self::Unavailable | Self::Damaged
+        )
+    }
+
     /// Returns whether this is an error that may end without action by the user.
     pub(super) fn is_transient(self) -> bool {
         matches!(self, Self::Unavailable | Self::Denied | Self::Other)

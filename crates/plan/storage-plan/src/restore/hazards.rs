@@ -36,7 +36,7 @@ pub const RUNNING_MEMBER: &str = "RunningMember";
 pub const OTHER_VERSION: &str = "OtherVersion";
 /// An older version would start beside a database that keeps its data.
 pub const MIGRATED_DATABASE: &str = "MigratedDatabase";
-/// The volumes are lost, and a newer copy exists.
+/// A newer copy exists of lost volumes, or in a repository that does not respond.
 pub const NEWER_COPY: &str = "NewerCopy";
 /// The PV of a deleted PVC is not stead's, and may still have newer data.
 pub const RETAINED_VOLUME: &str = "RetainedVolume";

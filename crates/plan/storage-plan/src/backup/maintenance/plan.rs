@@ -1,4 +1,4 @@
-//! Verifies and then prunes after each backup of a schedule, reports failures, and deletes old objects.
+//! Verifies and then prunes each repository of a schedule after its backups, reports failures, and deletes old objects.
 
 use jiff::{SignedDuration, Timestamp};
 use plan_core::cause::BackupWait;
@@ -8,13 +8,12 @@ use plan_core::recovery::Purpose;
 use plan_core::{Action, Key, KindName, Object, Plan, Planner, SuggestedFix, World};
 use serde_json::{Value, json};
 
-use super::BackupMaintenance;
 use super::reasons::{DAMAGED, FAILED, IN_PROGRESS};
+use super::{BackupMaintenance, copy};
+use crate::backup::pair::{Pair, is_up, name_of};
 use crate::backup::recovery::TEMPORARY_ANNOTATION;
 use crate::backup::schedule::is_dated_ahead;
-use crate::backup::{
-    API_VERSION, BackupSchedule, Phase, SCHEDULE_LABEL, SYSTEM_NAMESPACE, USER, pace, resolve_repository,
-};
+use crate::backup::{API_VERSION, BackupSchedule, Phase, SCHEDULE_LABEL, SYSTEM_NAMESPACE, USER, pace};
 use crate::clock::{is_future, was_written_before};
 
 /// The number of finished objects that are kept of each operation and schedule.
@@ -39,6 +38,9 @@ impl Planner for MaintenancePlanner {
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
+        if matches!(object, Object::BackupRepository(_)) {
+            return Pair::all(world).map(|pair| Key::from_meta(&pair.schedule.metadata)).collect();
+        }
         if matches!(object, Object::Namespace(system) if name(&system.metadata) == SYSTEM_NAMESPACE) {
             return world
                 .backup_schedules
@@ -58,7 +60,7 @@ impl Planner for MaintenancePlanner {
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         if let Some(schedule) = world.backup_schedules.get(&key.namespace, &key.name) {
-            plan.actions.extend(next_run(world, schedule, now).map(Action::Create));
+            plan_schedule(world, schedule, now, &mut plan);
         }
         let Some(run) = world.backup_maintenances.get(&key.namespace, &key.name) else { return plan };
         plan.actions.extend(remove_temporary_repository(world, run));
@@ -103,18 +105,38 @@ fn remove_temporary_repository(world: &World, run: &BackupMaintenance) -> Option
     (is_temporary && recoveries.all(|run| run.status.phase.is_finished())).then(|| delete(&**repository))
 }
 
-/// Returns the object to create for a schedule. Verification comes first, because the damage that it finds stops a
-/// prune from removing the older backups.
-fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<Value> {
+fn plan_schedule(world: &World, schedule: &BackupSchedule, now: Timestamp, plan: &mut Plan) {
+    if schedule.spec.suspend
+        || Purpose::of(world) == Purpose::Rehearsal
+        || is_self_or_namespace_terminating(world, &schedule.metadata)
+    {
+        return;
+    }
+    let pair = Pair::of(world, schedule);
+    // Of two repositories, the copy reports the one that is down.
+    if pair.is_none_or(|pair| is_up(world, pair.first)) {
+        plan.actions.extend(next_run(world, schedule, None, now).map(Action::Create));
+    }
+    let Some(pair) = pair else { return };
+    copy::do_plan(world, pair, now, plan);
+    if is_up(world, pair.second) && copy::has_ended(world, pair, now) {
+        let second = schedule.spec.also_to.as_deref();
+        plan.actions.extend(next_run(world, schedule, second, now).map(Action::Create));
+    }
+}
+
+/// Returns the object to create for a schedule's first repository, or for its `second`. Verification comes first,
+/// because the damage that it finds stops a prune from removing the older backups.
+fn next_run(world: &World, schedule: &BackupSchedule, second: Option<&str>, now: Timestamp) -> Option<Value> {
     let meta = &schedule.metadata;
     let spec = &schedule.spec;
-    let runs = || world.backup_maintenances.owned_by(meta);
+    let is_in_second = |run: &BackupMaintenance| spec.also_to.as_ref() == Some(&run.spec.repository);
+    let runs = || {
+        let owned = world.backup_maintenances.owned_by(meta);
+        owned.filter(|run| run.spec.copy.is_none() && is_in_second(run) == second.is_some())
+    };
     let purpose = Purpose::of(world);
-    if spec.suspend
-        || purpose == Purpose::Rehearsal
-        || is_self_or_namespace_terminating(world, meta)
-        || runs().any(|run| !run.status.phase.is_finished())
-    {
+    if runs().any(|run| !run.status.phase.is_finished()) {
         return None;
     }
     let object = |backup: &str, operation: &str, options: Value| {
@@ -123,7 +145,7 @@ fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<
             "apiVersion": API_VERSION, "kind": "BackupMaintenance",
             "metadata": {"name": run, "namespace": namespace(meta), "labels": {SCHEDULE_LABEL: name(meta)},
                 "ownerReferences": [controller_ref(schedule)]},
-            "spec": {"repository": spec.repository, operation: options},
+            "spec": {"repository": second.unwrap_or(&spec.repository), operation: options},
         }))
     };
     let prune = |backup: &str| {
@@ -148,6 +170,7 @@ fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<
         ended.map(|time| time.0).filter(|time| !is_future(*time, now)).max(),
         now,
     );
+    let latest = &format!("{latest}{}", if second.is_some() { "-second" } else { "" });
     if spec.verify == Some(false) {
         return prune(latest).filter(|_| is_due);
     }
@@ -172,8 +195,19 @@ impl MaintenanceExt for BackupMaintenance {
     fn needs_attention(&self, world: &World) -> bool {
         self.status.phase == Phase::Failed
             && !self.spec.is_query()
+            && !is_copy_of_former_pair(self, world)
             && successors(self, world).next().is_none()
     }
+}
+
+/// Returns whether this is a schedule's copy between other repositories than it has now. Nothing repeats that.
+fn is_copy_of_former_pair(run: &BackupMaintenance, world: &World) -> bool {
+    let schedule = |name: &str| world.backup_schedules.get(namespace(&run.metadata), name);
+    run.spec.copy.as_ref().is_some_and(|copy| {
+        copy.schedule.as_deref().and_then(schedule).is_some_and(|current| {
+            current.spec.repository != run.spec.repository || current.spec.also_to.as_ref() != Some(&copy.to)
+        })
+    })
 }
 
 fn found_damage(current: &BackupMaintenance) -> bool {
@@ -181,7 +215,10 @@ fn found_damage(current: &BackupMaintenance) -> bool {
 }
 
 fn ran_to_end(current: &BackupMaintenance) -> bool {
-    current.status.phase == Phase::Completed || found_damage(current)
+    match current.spec.copy.as_ref().is_some_and(|copy| copy.schedule.is_some()) {
+        true => current.status.shared.is_some(),
+        false => current.status.phase == Phase::Completed || found_damage(current),
+    }
 }
 
 /// Returns the completion time. Revisions order the runs that finished in the same second.
@@ -198,12 +235,9 @@ fn successors<'w>(
     let namespace = namespace(&current.metadata);
     let series = move |run: &'w BackupMaintenance| {
         let spec = &run.spec;
-        let repository = resolve_repository(world, namespace, &spec.repository);
-        (
-            repository.map_or(&*spec.repository, |found| name(&found.metadata)),
-            spec.verify.is_some(),
-            &spec.recover,
-        )
+        let copy = spec.copy.as_ref().map(|copy| (name_of(world, namespace, &copy.to), &copy.schedule));
+        let operation = (spec.verify.is_some(), spec.password.is_some(), &spec.recover, copy);
+        (name_of(world, namespace, &spec.repository), operation)
     };
     world.backup_maintenances.in_namespace(namespace).map(|run| &**run).filter(move |run| {
         !run.spec.is_query()
@@ -221,7 +255,7 @@ fn time_to_live(current: &BackupMaintenance, world: &World, now: Timestamp) -> O
         return Some(QUERY_TTL - now.duration_since(finished_at(current)?.0));
     }
     let later = || successors(current, world).filter(|run| label(&run.metadata, SCHEDULE_LABEL) == schedule);
-    // The next verification continues from the last one that ran to its end.
+    // The next verification or copy continues from the last one that ran to its end.
     let is_needed = ran_to_end(current) && !later().any(ran_to_end);
     (later().count() >= HISTORY_LIMIT && !is_needed).then_some(SignedDuration::ZERO)
 }

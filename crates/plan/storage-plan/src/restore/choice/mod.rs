@@ -26,7 +26,7 @@ use super::hazards::Hazard;
 use super::{CopyKind, GroupChoice};
 use crate::copies::{self, Versions};
 pub use members::Members;
-pub use passed_over::unread_backup;
+pub use passed_over::{newer_in_silent_repository, unread_backup};
 pub use refusal::Refusal;
 pub use state::State;
 pub use states::before_promotion;

@@ -1,10 +1,13 @@
 //! Names the candidates that may be better than the chosen one.
 
+use jiff::Timestamp;
 use plan_core::World;
 use plan_core::objects::namespace;
 
 use super::{State, Subject};
 use crate::backup::excluded_paths;
+use crate::backup::pair::Pair;
+use crate::backup::{Backup, Phase};
 use crate::copies::order;
 use crate::restore::CopyKind;
 use crate::restore::hazards::{self, Hazard, NEWER_COPY};
@@ -85,6 +88,38 @@ pub fn unread_backup(world: &World, subject: &Subject, chosen: &State) -> Option
     let message =
         format!("a backup is newer than {chosen}, but {repository} cannot be read: make it available");
     Some(hazards::new(NEWER_COPY, message, "promotes the older copy"))
+}
+
+/// Returns the hazard of using a backup or a snapshot while one of a schedule's two repositories does not respond, and
+/// has a later backup, from no later than `at`, that the other lacks.
+pub fn newer_in_silent_repository(
+    world: &World,
+    subject: &Subject,
+    chosen: &State,
+    at: Option<Timestamp>,
+) -> Option<Hazard> {
+    if !matches!(chosen.kind, CopyKind::Backup | CopyKind::Snapshot) {
+        return None;
+    }
+    let unreadable = subject.unreadable();
+    let listed = || subject.claims.values().flat_map(|claim| &claim.list.items);
+    let may_be_newer = |backup: &&Backup| {
+        let status = &backup.status;
+        status.phase == Phase::Completed
+            && backup.scope().is_none_or(|scope| scope == subject.namespace)
+            && backup.finished_at() > Some(chosen.time)
+            && at.is_none_or(|at| status.start_time.as_ref().is_some_and(|start| start.0 <= at))
+            && unreadable.contains(&*format!("backuprepository/{}", status.repository))
+            && Pair::all(world).any(|pair| pair.has(&status.repository))
+            && listed().all(|item| item.copy.name != status.id)
+    };
+    let newer = world.backups.iter().map(|backup| &**backup).filter(may_be_newer);
+    let status = &newer.max_by_key(|backup| backup.finished_at())?.status;
+    let message = format!(
+        "backup {} may be newer than {chosen}, but backuprepository/{} cannot be read: make it available",
+        status.id, status.repository
+    );
+    Some(hazards::new(NEWER_COPY, message, "uses the older copy"))
 }
 
 fn may_be_better(subject: &Subject, state: &State, chosen: &State) -> bool {

@@ -4,7 +4,7 @@ mod interrupted;
 mod volumes;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
@@ -122,15 +122,22 @@ fn backups(subject: &Subject) -> Vec<State> {
         empty_later_replicas(subject, state);
         let repository = state.repository().unwrap_or_default();
         let lacks_objects = subject.is_deleted && !subject.last_backups.contains_key(repository);
+        let is_damaged = subject.damaged_backups.contains(&(repository.to_owned(), state.name.clone()));
         if subject.claims.len() > 1 && state.copies.values().any(|item| item.is_group_partial) {
             state.obstacle = Some("it lacks some PVCs of the group".to_owned());
         } else if lacks_objects || is_later {
             state.obstacle = Some("it has only the PVCs: apply the workload's manifest first".to_owned());
         }
-        if subject.damaged_backups.contains(&state.name) {
+        if is_damaged {
             state.caveat = Some("a check has found damage in it".to_owned());
         }
     }
+    // A backup that several repositories have is read from an intact one, and preferably from a schedule's first.
+    let is_second =
+        |state: &State| state.repository().is_some_and(|one| subject.second_repositories.contains(one));
+    states.sort_by_key(|state| (state.obstacle.is_some(), state.caveat.is_some(), is_second(state)));
+    let mut seen = BTreeSet::new();
+    states.retain(|state| seen.insert((state.name.clone(), state.time)));
     states
 }
 

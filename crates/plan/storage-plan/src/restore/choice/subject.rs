@@ -14,6 +14,7 @@ use plan_core::storage::matching::{is_bound, volume_name, volume_of};
 use plan_core::storage::provisioner::{PROVISIONER, is_provisioned_by_stead};
 
 use super::Members;
+use crate::backup::pair::Pair;
 use crate::copies::list::{CopyList, ListedCopy};
 use crate::copies::{CopyName, Lineage, Origin, Position, Role, StoredCopy, Version, Versions, in_order};
 use crate::group::SNAPSHOT_LABEL;
@@ -37,8 +38,10 @@ pub struct Subject {
     pub advised_command: Option<String>,
     pub(super) is_deleted: bool,
     pub(super) last_backups: BTreeMap<String, String>,
-    /// The IDs of the backups in which a check has found damage.
-    pub(super) damaged_backups: BTreeSet<String>,
+    /// The backups in which a check has found damage, as the name of the repository and the ID.
+    pub(super) damaged_backups: BTreeSet<(String, String)>,
+    /// The names of the repositories that are the second one of a schedule.
+    pub(super) second_repositories: BTreeSet<String>,
     pub(super) snapshots: Vec<Snapshot>,
 }
 
@@ -182,8 +185,12 @@ impl Subject {
         }
         subject.snapshots = snapshots.into_values().collect();
         for repository in world.backup_repositories.iter() {
-            subject.damaged_backups.extend(repository.status.damaged_backups.iter().cloned());
+            let damaged = repository.status.damaged_backups.iter();
+            subject
+                .damaged_backups
+                .extend(damaged.map(|id| (name(&repository.metadata).to_owned(), id.clone())));
         }
+        subject.second_repositories = Pair::all(world).map(|pair| pair.second.to_owned()).collect();
         subject
     }
 
