@@ -36,7 +36,7 @@ pub struct Context {
     pub host: String,
     /// The leader's settings, for a disaster recovery.
     pub settings: ExportSettings,
-    /// Held while a repository may be created, because two creations would write conflicting keys.
+    /// Held while the key files of a repository change, because two creations would write conflicting ones.
     pub(crate) initializing: Arc<Mutex<()>>,
     /// The stamp of the last backup of this term.
     pub(crate) last_stamp: Mutex<Option<Stamp>>,

@@ -1,6 +1,7 @@
 //! Runs a BackupMaintenance. A new leader repeats an interrupted one from its start.
 
 mod compare;
+mod copy;
 mod execute;
 mod recover;
 
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::driver::Execute;
-use crate::{Context, Error, Result, blocking};
+use crate::{Context, Error, ErrorContext, Result, blocking};
 pub use execute::execute;
 
 impl Execute for BackupMaintenance {
@@ -76,6 +77,10 @@ async fn attempt(
     run: &Arc<BackupMaintenance>,
     cancel: &CancellationToken,
 ) -> Result<BackupMaintenanceStatus> {
+    if let Some(spec) = &run.spec.password {
+        let step = Box::pin(cx.change_password(&run.spec.repository, spec));
+        return with_progress(cx, run, || (0, 0), step).await.map(execute::completed);
+    }
     let opening = cx.open_repository(namespace(&run.metadata), &run.spec.repository);
     let repository = with_progress(cx, run, || (0, 0), opening).await?;
     let described = cx.find_repository(namespace(&run.metadata), &run.spec.repository)?;
@@ -98,6 +103,10 @@ async fn attempt(
             ControlFlow::Continue(())
         }
     };
+    if let Some(spec) = &run.spec.copy {
+        let work = Box::pin(copy::run(cx, (run, spec), repository, observer));
+        return with_progress(cx, run, || *counters.borrow(), work).await.context("cannot copy the backups");
+    }
     let clock = cx.clock.clone();
     let cluster = cx.ancestry();
     let object = Arc::clone(run);
@@ -122,7 +131,7 @@ fn bandwidth_limit(cx: &Context, run: &BackupMaintenance) -> Option<u64> {
     storage_plan::backup::bandwidth_limit(schedule)
 }
 
-/// Awaits `work`, and meanwhile writes the bytes done and the total, or an outage of the repository, to the status.
+/// Awaits `work`, and meanwhile writes the bytes done and the total, or an outage of a repository, to the status.
 async fn with_progress<T>(
     cx: &Context,
     run: &BackupMaintenance,
@@ -133,11 +142,11 @@ async fn with_progress<T>(
     let report = |status: &mut BackupMaintenanceStatus, elapsed| {
         let (done, total) = counters();
         let is_stalled = std::mem::replace(&mut last_done, done) == done;
+        let references = [&run.spec.repository].into_iter().chain(run.spec.copy.iter().map(|copy| &copy.to));
+        let mut used = references.filter_map(|one| cx.find_repository(namespace(&run.metadata), one).ok());
         (status.message, status.progress) =
-            match cx.find_repository(namespace(&run.metadata), &run.spec.repository) {
-                Ok(repository) if is_stalled && repository.status.reason == Reason::Unavailable.as_str() => {
-                    (repository.status.message.clone(), None)
-                }
+            match used.find(|repository| repository.status.reason == Reason::Unavailable.as_str()) {
+                Some(repository) if is_stalled => (repository.status.message.clone(), None),
                 _ if total > 0 => (String::new(), Some(Progress::new(done, total, elapsed))),
                 _ => return,
             };

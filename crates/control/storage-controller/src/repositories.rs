@@ -1,6 +1,7 @@
 //! Opens the repository that a BackupRepository describes, and records the result in its status.
 
 mod check;
+mod password;
 
 use std::sync::Arc;
 
@@ -64,6 +65,15 @@ impl Context {
     pub(crate) fn find_repository(&self, namespace: &str, reference: &str) -> Result<Arc<BackupRepository>> {
         let found = resolve_repository(&self.informers.world(), namespace, reference).cloned();
         found.map_err(|error| misconfigured(error.to_string()))
+    }
+
+    /// Waits until a repository is known to have an outage.
+    pub(crate) async fn wait_for_outage(&self, repository: &str) {
+        self.wait_for(|world| {
+            let found = world.backup_repositories.get("", repository)?;
+            (found.status.reason == Reason::Unavailable.as_str()).then_some(())
+        })
+        .await;
     }
 
     async fn open(&self, object: &BackupRepository) -> Result<Repository> {

@@ -6,9 +6,10 @@ use std::time::Duration;
 use plan_core::ObjectRef;
 use plan_core::objects::{label, namespace, uid};
 use restic_repo::{Origin, Repository, Transfer};
-use storage_plan::backup::SCHEDULE_LABEL;
 use storage_plan::backup::gaps::Gap;
 use storage_plan::backup::stored::StoredVolume;
+use storage_plan::backup::{SCHEDULE_LABEL, pair};
+use storage_plan::operation::Reason;
 
 use super::checkpoints::Checkpointer;
 use super::manifest::Manifest;
@@ -16,7 +17,7 @@ use super::volumes::find_previous;
 use super::{Job, objects};
 use crate::ancestry::{newest_first, provenance};
 use crate::layout::{BackupMetadata, METADATA_PATH, OBJECTS_PATH, volumes_of};
-use crate::{Result, blocking};
+use crate::{Error, Result, blocking};
 
 /// A backup in the repository.
 pub(super) struct Stored {
@@ -44,7 +45,7 @@ impl Job {
     pub(super) async fn attempt(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored> {
         let mut origin = self.origin();
         let scope = self.backup.scope();
-        let repository = self.cx.open_repository(namespace(&self.backup.metadata), &self.repository).await?;
+        let repository = Box::pin(self.open()).await?;
         let (repository, all) = blocking(move || repository.list().map(|all| (repository, all))).await?;
         let last = all.iter().filter_map(|backup| backup.origin().sequence).max();
         origin.sequence = Some(last.unwrap_or(0).saturating_add(1));
@@ -64,7 +65,10 @@ impl Job {
         let target = repository.clone();
         let writer = Arc::new(blocking(move || target.begin(&parents, transfer)).await?);
         // The objects then include the stamp, so that a cluster which is restored from them inherits this backup.
-        origin.stamp = self.cx.stamp_backup(uid(&self.backup.metadata)).await.map(|stamp| stamp.to_string());
+        let stamp = self.cx.stamp_backup(uid(&self.backup.metadata)).await;
+        origin.stamp = stamp.map(|stamp| stamp.to_string());
+        // The cluster's earlier backups in other repositories may be copied to this one later.
+        origin.sequence = origin.sequence.max(stamp.and_then(|stamp| self.cx.ancestry().ordinal(stamp)));
         // Objects are listed first, so that every volume that they refer to already exists.
         let objects = objects::list(&self.cx.client, scope).await?;
         let (previous, objects) =
@@ -72,6 +76,19 @@ impl Job {
         let manifest = Arc::new(Manifest { cx: Arc::clone(&self.cx), origin, objects });
         let captured = self.capture_volumes(&writer, &manifest, &previous?, checkpointer, may_repeat).await?;
         blocking(move || manifest.commit(&writer, captured)).await
+    }
+
+    /// Opens the repository. It does not wait for the end of an outage if the backup can use another.
+    async fn open(&self) -> Result<Repository> {
+        let has_alternative = self.cx.wait_for(|world| {
+            pair::preferred_fallback(world, &self.backup).filter(|second| *second != self.repository)?;
+            Some(world.backup_repositories.get("", &self.repository)?.status.message.clone())
+        });
+        tokio::select! {
+            biased;
+            opened = self.cx.open_repository(namespace(&self.backup.metadata), &self.repository) => opened,
+            message = has_alternative => Err(Error::Classified(Reason::Unavailable, message)),
+        }
     }
 
     fn origin(&self) -> Origin {

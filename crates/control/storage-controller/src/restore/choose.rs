@@ -43,7 +43,14 @@ impl Job {
                 && newest.from.iter().all(|name| !state.has_name(name))
             {
                 hazards.extend(choice::newer_if_named(subject, &self.request_of(&[]), state));
-                hazards.extend(choice::unread_backup(&self.cx.informers.world(), subject, state));
+                let world = self.cx.informers.world();
+                hazards.extend(choice::unread_backup(&world, subject, state));
+                hazards.extend(choice::newer_in_silent_repository(
+                    &world,
+                    subject,
+                    state,
+                    self.request_of(&[]).at,
+                ));
             }
             let result = decision.chosen.as_ref().map_or_else(ToString::to_string, ToString::to_string);
             tracing::info!(

@@ -15,6 +15,7 @@ use storage_plan::restore::{parse_selection, selection};
 
 use super::Job;
 use crate::ancestry::provenance;
+use crate::copies::TIMEOUT;
 use crate::{Error, Result};
 
 /// The groups of a restore, those that the user has named first.
@@ -112,8 +113,20 @@ impl Job {
             if self.restore.spec.only.is_empty() { self.restore.spec.at.clone() } else { None };
         let mut found = Vec::new();
         let mut cause = None;
-        for repository in self.cx.readable_repositories(self.restore.source_namespace(), is_admin) {
-            match self.find_selection(&repository, at.clone()).await {
+        let repositories = self.cx.readable_repositories(self.restore.source_namespace(), is_admin);
+        let has_several = repositories.len() > 1;
+        for repository in repositories {
+            // The choice of a copy reports a repository that does not respond.
+            let outage = async {
+                tokio::time::sleep(TIMEOUT).await;
+                self.cx.wait_for_outage(&repository).await;
+            };
+            let result = tokio::select! {
+                biased;
+                result = self.find_selection(&repository, at.clone()) => result,
+                () = outage, if has_several => Err(Error::Other(format!("repository {repository} does not respond"))),
+            };
+            match result {
                 Ok((backup, objects)) => {
                     let reference = BackupRef { repository, id: backup.id.clone() };
                     let volumes = Vec::deserialize(&backup.catalog).unwrap_or_default();

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use apimachinery::meta::ObjectExt;
 use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
 use restic_repo::RepositoryLocation;
-use restic_repo::settings::{CA_BUNDLE, Settings};
+use restic_repo::settings::{self, CA_BUNDLE, Settings};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use storage_plan::backup::recovery::TEMPORARY_ANNOTATION;
 use storage_plan::backup::{API_VERSION, PASSWORD_KEY, SYSTEM_NAMESPACE};
@@ -37,8 +39,23 @@ impl Source {
             .to_owned()
     }
 
+    /// Returns whether the backup has another password for the repository, which has been replaced since.
+    fn has_former_password(&self, objects: &[Value]) -> bool {
+        let Some(repository) = objects.iter().find(|object| self.is_described_by(object)) else {
+            return false;
+        };
+        let secret = objects.iter().find(|object| {
+            object["kind"] == "Secret"
+                && object.namespace() == SYSTEM_NAMESPACE
+                && repository["spec"]["secretName"] == object.name()
+        });
+        let secret = secret.and_then(|secret| Secret::deserialize(secret).ok());
+        let saved = secret.and_then(|secret| settings::from_secret(&secret, None).remove(PASSWORD_KEY));
+        saved.is_some_and(|saved| settings::trim(&saved) != settings::trim(&self.password))
+    }
+
     /// Points the BackupRepository at this machine's folder. If other nodes are restored from it, also creates it and
-    /// saves the credentials, because those in the backup may have been revoked.
+    /// saves the credentials, because those in the backup may have been revoked. So it does after a change of password.
     pub(super) fn configure(&self, objects: &mut Vec<Value>, node: &str, is_needed: bool) -> Result<()> {
         let is_folder = RepositoryLocation::is_folder(&self.url)?;
         if is_needed && !objects.iter().any(|object| self.is_described_by(object)) {
@@ -47,13 +64,14 @@ impl Source {
                 "metadata": {"name": TEMPORARY_REPOSITORY, "uid": new_uid(), "annotations": {TEMPORARY_ANNOTATION: ""}},
                 "spec": {"url": self.url, "namespaces": [SYSTEM_NAMESPACE]}}));
         }
+        let is_outdated = self.has_former_password(objects);
         let Some(repository) = objects.iter_mut().find(|object| self.is_described_by(object)) else {
             return Ok(());
         };
         if is_folder {
             repository["spec"]["node"] = node.into();
         }
-        if !is_needed {
+        if !is_needed && !is_outdated {
             return Ok(());
         }
         let mut settings = self.settings.clone();
