@@ -47,6 +47,7 @@ pub const EXAMPLES: &[(&str, &str)] = &[
     ("backup create /mnt/backups --init", "Create a repository and its first backup"),
     ("backup schedule s3://acme/db --cron @daily", "Back up every day"),
     ("backup prune --keep-last 3 --dry-run", "Show which backups would be removed"),
+    ("backup copy /mnt/backups s3://acme/db", "Carry the backups over to another provider"),
     ("backup restore --only sts/db", "Replace the data of one StatefulSet with its backup"),
     ("volume copies data-db-0", "List the snapshots, standby copies and backups of a PVC"),
     ("volume snapshot sts/db --name before-upgrade", "Capture all volumes at one instant"),

@@ -1,9 +1,10 @@
 //! `stead protect`: maintains one BackupSchedule with `spec.protection`, from which the leader derives the other
 //! copies.
 
+mod also_to;
 mod recovery;
 mod report;
-mod repository;
+pub(super) mod repository;
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -26,9 +27,7 @@ use storage_plan::backup::{
 use storage_plan::protection::{OtherData, is_candidate, protects, selects};
 
 use super::Env;
-use super::backup::{
-    CredentialArgs, RepositoryArgs, absolute_url, create, parse_cron, parse_time_zone, registration,
-};
+use super::backup::{CredentialArgs, absolute_url, create, parse_cron, parse_time_zone, registration};
 use super::operations::{collection_of, path_of};
 use super::restore::{find_any, parse_workload};
 use crate::output::{DryRun, Format};
@@ -56,6 +55,9 @@ pub struct Protect {
     /// BackupRepository (default: the configured one)
     #[arg(long, value_name = "REPOSITORY")]
     backup_to: Option<String>,
+    /// Second repository, which gets each backup too, and takes over while the first is down; `none` removes it
+    #[arg(long, value_name = "REPOSITORY", conflicts_with = "remove", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    also_to: Option<String>,
     /// Times of the backups in cron format (default: every hour, or less often if they are slow)
     #[arg(long, value_name = "SCHEDULE", value_parser = parse_cron)]
     cron: Option<String>,
@@ -159,13 +161,21 @@ impl Protect {
             }
         };
         let has_backups = existing.is_some_and(|old| {
-            old.spec.repository == saved.spec.repository && old.status.last_successful_time.is_some()
+            let is_second_new =
+                saved.spec.also_to.is_some() && (self.init || old.spec.also_to != saved.spec.also_to);
+            old.spec.repository == saved.spec.repository
+                && !is_second_new
+                && old.status.last_successful_time.is_some()
         });
         let mut backup = None;
         if !has_backups || listed.is_empty() || !repository::covers(scope, world, &saved, &workloads).await? {
             backup = Some(start_backup(session, &saved, has_backups).await?);
         }
-        report_outcome(session, &saved, &expected, backup.as_ref()).await
+        report_outcome(session, &saved, &expected, backup.as_ref()).await?;
+        match &backup {
+            Some(backup) => session.await_second_copy(backup).await,
+            None => Ok(()),
+        }
     }
 
     /// Applies the arguments to a schedule. Its other settings stay as the user has changed them.
@@ -215,7 +225,7 @@ impl Protect {
             spec.repository.clone_from(location);
         }
         spec.suspend = false;
-        Ok(())
+        self.set_second_repository(spec)
     }
 
     async fn save(
@@ -233,13 +243,7 @@ impl Protect {
         };
         // An invalid request must not leave a new repository behind.
         session.send(method.clone(), &format!("{path}?dryRun=All&fieldValidation=Strict"), &object).await?;
-        let repository = Some(schedule.spec.repository.clone()).filter(|repository| !repository.is_empty());
-        let args = RepositoryArgs { repository, credentials: self.credentials.clone() };
-        schedule.spec.repository = session.repository(&args, env, true).await.context("--backup-to")?;
-        if self.init {
-            session.allow_init(&schedule.spec.repository).await?;
-        }
-        session.warn_about_settings(&schedule.spec.repository).await?;
+        self.add_repositories(session, env, &mut schedule.spec).await?;
         Ok(serde_json::from_value(session.send(method, &path, &to_value(&schedule)).await?)?)
     }
 
@@ -323,15 +327,14 @@ fn new_schedule(name: &str, namespace: &str, is_cluster: bool) -> BackupSchedule
 async fn print_objects(session: &Session, mut schedule: BackupSchedule, format: &Format) -> Result<()> {
     let Format::Data(format) = format else { bail!("--output: write yaml or json") };
     let mut objects = Vec::new();
-    let location = schedule.spec.repository.clone();
-    if let Some(known) = session.repositories().await?
-        && !location.is_empty()
-    {
-        let url = absolute_url(&location)?;
-        let found = known.iter().find(|one| one.matches(&location) || one.matches(&url));
+    let mut all = session.repositories().await?;
+    for location in [&mut schedule.spec.repository].into_iter().chain(&mut schedule.spec.also_to) {
+        let Some(known) = all.as_mut().filter(|_| !location.is_empty()) else { continue };
+        let url = absolute_url(location)?;
+        let found = known.iter().find(|one| one.matches(location) || one.matches(&url));
         let name = found
             .and_then(|one| one.metadata.name.clone())
-            .unwrap_or_else(|| registration::unused_name(&url, &known));
+            .unwrap_or_else(|| registration::unused_name(&url, known));
         if found.is_none() {
             let secret = format!("backup-{name}");
             objects.push(
@@ -342,8 +345,9 @@ async fn print_objects(session: &Session, mut schedule: BackupSchedule, format: 
                 session.err,
                 "also create the Secret {SYSTEM_NAMESPACE}/{secret}, with the key password and the storage's credentials"
             );
+            known.extend(objects.last().cloned().map(serde_json::from_value).transpose()?);
         }
-        schedule.spec.repository = name;
+        *location = name;
     }
     let metadata = json!({"name": schedule.metadata.name, "namespace": schedule.metadata.namespace});
     let mut object =

@@ -133,10 +133,11 @@ pub(super) async fn print_plan(
     };
     let repository = if spec.repository.is_empty() { "the configured repository" } else { &spec.repository };
     let note = if pace::is_paced(schedule) { " (every hour, or less often if they are slow)" } else { "" };
+    let second = spec.also_to.as_ref().map(|second| format!(" and to {second}")).unwrap_or_default();
     writeln!(out, "Plan:");
     writeln!(
         out,
-        "  backups of {contents} to {repository} at '{}' in time zone {}{note}, keeping {}",
+        "  backups of {contents} to {repository}{second} at '{}' in time zone {}{note}, keeping {}",
         spec.schedule,
         spec.time_zone.as_deref().unwrap_or("UTC"),
         format_retention(&schedule.retention())
