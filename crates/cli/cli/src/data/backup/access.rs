@@ -16,7 +16,7 @@ use storage_plan::backup::maintenance::{
 use storage_plan::backup::{API_VERSION, BackupRepository, Phase, Progress, SYSTEM_NAMESPACE};
 
 use super::password::Password;
-use super::registration::absolute_url;
+use super::registration::find;
 use super::{DirectRepository, Env, Host, RepositoryArgs};
 use crate::session::Session;
 
@@ -83,6 +83,15 @@ impl Access {
         let mut references: Vec<String> = allowed.map(|each| name(&each.metadata).to_owned()).collect();
         if args.repository.is_some() || spec.prune.is_some() || references.len() < 2 {
             references = vec![session.repository(args, env, false).await?];
+        }
+        if spec.prune.is_some() && args.repository.is_none() {
+            let world = session.in_namespace(&namespace).world(&["BackupSchedule"]).await?;
+            if let Some(second) = world.backup_schedules.iter().find_map(|one| one.spec.also_to.as_ref()) {
+                writeln!(
+                    env.err,
+                    "repository {second} keeps its copies: to prune it too, repeat this with its name"
+                );
+            }
         }
         let access = |reference: String| {
             let found = known.iter().find(|each| each.matches(&reference));
@@ -156,8 +165,7 @@ impl Access {
 }
 
 fn is_known(known: &[BackupRepository], text: &str) -> Result<bool> {
-    let url = absolute_url(text)?;
-    Ok(known.iter().any(|each| each.matches(text) || each.matches(&url)))
+    Ok(find(known, text)?.is_some())
 }
 
 /// Has the leader check a repository now, as it does daily. Returns the backups that the session's namespace may see.
@@ -174,6 +182,18 @@ pub(crate) async fn check(session: &Session, repository: &str) -> Result<Vec<Lis
     Ok(status.backups)
 }
 
+/// Has the leader run an operation, and returns its status if it has completed.
+pub(super) async fn complete(
+    session: &Session,
+    spec: &BackupMaintenanceSpec,
+) -> Result<BackupMaintenanceStatus> {
+    let status = submit(session, spec, &json!({})).await?;
+    if status.phase != Phase::Completed {
+        bail!("{}", status.message);
+    }
+    Ok(status)
+}
+
 async fn submit(
     session: &Session,
     spec: &BackupMaintenanceSpec,
@@ -182,6 +202,8 @@ async fn submit(
     let prefix = match (&spec.prune, &spec.verify) {
         (Some(_), _) => "prune-",
         (_, Some(_)) => "verify-",
+        _ if spec.copy.is_some() => "copy-",
+        _ if spec.password.is_some() => "password-",
         _ => "list-",
     };
     let metadata =

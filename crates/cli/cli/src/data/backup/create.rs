@@ -59,7 +59,12 @@ pub(super) async fn run(args: &Args, env: &Env<'_>) -> Result<()> {
         writeln!(session.out, "backup.stead.dev/{} created in namespace {}", created.name(), scope.namespace);
         return Ok(());
     }
-    wait(&session, &created, args.allow_partial).await
+    wait(&session, &created, args.allow_partial).await?;
+    // The backup is stored, and an outage of one repository is what the other is for.
+    if let Err(error) = session.await_second_copy(&created).await {
+        writeln!(session.err, "warning: {error:#}");
+    }
+    Ok(())
 }
 
 /// Follows a Backup to its end, and prints the result.

@@ -1,15 +1,19 @@
 //! `stead backup`: creates and follows the objects that the leader's backup controller acts on.
 
 pub(super) mod access;
+mod change_password;
 mod confirm;
+mod copy;
 pub(super) mod create;
 mod flags;
 mod host;
 mod maintenance;
 pub(crate) mod output;
+mod pair;
 mod password;
 pub(super) mod registration;
 mod report;
+mod retire;
 pub(super) mod schedule;
 pub(crate) mod selective;
 pub(super) mod storage;
@@ -49,6 +53,12 @@ enum BackupCommand {
     Verify(RepositoryArgs),
     /// Remove this cluster's old backups, and the data that no other backup uses
     Prune(maintenance::PruneArgs),
+    /// Copy the backups that another repository lacks, and verify them there; repeat the command to resume
+    Copy(copy::Args),
+    /// Stop using a repository, and move its schedules to another; no stored data is deleted
+    Retire(retire::Args),
+    /// Change the password of a repository, by default of each one
+    Password(change_password::Args),
     /// Restore part of a backup into the running cluster (--only), or all of it into a new data directory
     Restore(Box<RestoreArgs>),
     /// Confirm whether a recovered cluster replaces its original, or is a rehearsal
@@ -139,6 +149,9 @@ impl Backup {
             BackupCommand::Report(args) => report::run(args, env).await,
             BackupCommand::Verify(args) => maintenance::verify(args, env).await,
             BackupCommand::Prune(args) => maintenance::prune(args, env).await,
+            BackupCommand::Copy(args) => copy::run(args, env).await,
+            BackupCommand::Retire(args) => retire::run(args, env).await,
+            BackupCommand::Password(args) => change_password::run(args, env).await,
             BackupCommand::Confirm(flags) => confirm::run(flags, env).await,
             BackupCommand::Restore(args) if args.selective.is_selective() => {
                 ensure!(

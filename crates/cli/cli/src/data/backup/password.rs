@@ -28,10 +28,14 @@ impl Password {
     /// Returns the password provided by the user.
     pub(super) fn provided(file: Option<&Path>) -> Result<Option<Self>> {
         if let Some(file) = file {
-            let text = super::storage::read_text(file, "the password")?;
-            return Self::from_user_input(&text, &file.display().to_string()).map(Some);
+            return Self::from_file(file).map(Some);
         }
         std::env::var(ENV_VAR).ok().map(|text| Self::from_user_input(&text, ENV_VAR)).transpose()
+    }
+
+    /// Reads a password that the user has written.
+    pub(super) fn from_file(file: &Path) -> Result<Self> {
+        Self::from_user_input(&super::storage::read_text(file, "the password")?, &file.display().to_string())
     }
 
     /// Returns the passwords that were generated on this machine. Their files' names begin with that of `first`.
@@ -71,15 +75,29 @@ impl Password {
         let letter = |_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())]);
         let groups: Vec<String> = (0..GROUPS).map(|_| (0..4).map(letter).collect()).collect();
         let text = groups.join("-");
-        let saved_path = first.and_then(|first| {
-            let numbered = (2..u16::MAX).map(|number| first.with_extension(number.to_string()));
-            std::iter::once(first.to_owned()).chain(numbered).find(|path| !path.exists())
-        });
+        let saved_path = first.and_then(unused_path);
         if let Some(path) = &saved_path {
             atomic_file::write(path, format!("{text}\n").as_bytes(), 0o600)
                 .with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(Self { text, is_generated: true, saved_path })
+    }
+
+    /// Exchanges the files of this password and the `former` one, so that scripts find the new one in the same place.
+    /// The former one is kept, because it may also be that of another repository.
+    pub(super) fn take_file_of(&mut self, former: &str, first: &Path) -> Result<()> {
+        let old = Self::saved(first)?
+            .into_iter()
+            .find(|saved| saved.text == former)
+            .and_then(|saved| saved.saved_path);
+        let (Some(own), Some(old), Some(spare)) = (&self.saved_path, old, unused_path(first)) else {
+            return Ok(());
+        };
+        for (from, to) in [(&old, &spare), (own, &old), (&spare, own)] {
+            std::fs::rename(from, to).with_context(|| format!("cannot rename {}", from.display()))?;
+        }
+        self.saved_path = Some(old);
+        Ok(())
     }
 
     /// Deletes the file of a password that no repository uses.
@@ -118,6 +136,11 @@ impl Password {
             copy.unwrap_or_default()
         )
     }
+}
+
+fn unused_path(first: &Path) -> Option<PathBuf> {
+    let numbered = (2..u16::MAX).map(|number| first.with_extension(number.to_string()));
+    std::iter::once(first.to_owned()).chain(numbered).find(|path| !path.exists())
 }
 
 #[cfg(test)]

@@ -48,8 +48,7 @@ impl Session {
             None => self.default_repository(&all).await?,
             Some(text) => {
                 let url = absolute_url(text)?;
-                let find = |reference: &str| all.iter().find(|known| known.matches(reference));
-                match find(text).or_else(|| find(&url)) {
+                match find(&all, text)? {
                     Some(found) => found,
                     None if is_ui => bail!(
                         "the UI uses only configured repositories: add this one in a terminal, with `stead protect --backup-to`"
@@ -68,18 +67,22 @@ impl Session {
         Ok(name(&found.metadata).to_owned())
     }
 
-    /// Returns the only repository, or else the only one that has a schedule.
-    async fn default_repository<'r>(&self, all: &'r [BackupRepository]) -> Result<&'r BackupRepository> {
+    /// Returns the only repository, or else the only one that is the first of a schedule.
+    pub(super) async fn default_repository<'r>(
+        &self,
+        all: &'r [BackupRepository],
+    ) -> Result<&'r BackupRepository> {
         let schedules = match all {
             [] => bail!("no repository is configured: specify a directory or s3://BUCKET/FOLDER"),
             [only] => return Ok(only),
-            _ => self.list("BackupSchedule", "").await?.unwrap_or_default(),
+            _ => self.in_namespace("").world(&["BackupSchedule"]).await?.backup_schedules,
         };
-        let references = || schedules.iter().filter_map(|schedule| schedule["spec"]["repository"].as_str());
-        match all.iter().filter(|known| references().any(|text| known.matches(text))).collect::<Vec<_>>()[..]
-        {
-            [only] => Ok(only),
-            _ => bail!(RepositoryError::Ambiguous(all.iter().map(|known| known.spec.url.clone()).collect())),
+        let specs: Vec<_> = schedules.iter().map(|schedule| &schedule.spec).collect();
+        match storage_plan::backup::default_repository(&Vec::from_iter(all), &specs) {
+            Some(index) => Ok(&all[index]),
+            None => {
+                bail!(RepositoryError::Ambiguous(all.iter().map(|known| known.spec.url.clone()).collect()))
+            }
         }
     }
 
@@ -152,7 +155,7 @@ impl Session {
     }
 
     /// Returns a repository's Secret, if it exists and the user may read it. Operations do not need that permission.
-    async fn secret_of(&self, repository: &BackupRepository) -> Option<Secret> {
+    pub(super) async fn secret_of(&self, repository: &BackupRepository) -> Option<Secret> {
         Api::namespaced(self.api.client().clone(), SYSTEM_NAMESPACE)
             .get(&repository.spec.secret_name)
             .await
@@ -255,6 +258,12 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// Returns the repository with this name or location.
+pub(super) fn find<'r>(all: &'r [BackupRepository], text: &str) -> Result<Option<&'r BackupRepository>> {
+    let url = absolute_url(text)?;
+    Ok([text, &url].into_iter().find_map(|reference| all.iter().find(|known| known.matches(reference))))
 }
 
 fn try_password(

@@ -29,6 +29,20 @@ impl StorageArgs {
         self.ca_file.is_none() && self.ssh_key.is_none() && self.known_hosts.is_none()
     }
 
+    /// Returns the flags for one of two locations, without those that apply only to the `other`.
+    pub(super) fn shared(&self, url: &str, other: &str) -> Self {
+        let pick = |file: &Option<PathBuf>, schemes: &[&str]| {
+            let applies = |location: &str| schemes.iter().any(|scheme| location.starts_with(scheme));
+            file.clone().filter(|_| applies(url) || !applies(other))
+        };
+        Self {
+            ca_file: pick(&self.ca_file, &["s3:", "rest:"]),
+            ssh_key: pick(&self.ssh_key, &["sftp:"]),
+            known_hosts: pick(&self.known_hosts, &["sftp:"]),
+            loaded: OnceLock::new(),
+        }
+    }
+
     /// Returns the settings for the command's repository, which is at `url`.
     pub(super) fn settings(&self, url: &str) -> Result<Settings> {
         if let Some(loaded) = self.loaded.get() {

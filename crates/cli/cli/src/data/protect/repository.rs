@@ -68,15 +68,30 @@ pub(super) async fn covers(
     let others = super::other_data(&world, schedule);
     let coverage = workloads.iter().map(|workload| catalog.of_workload(*workload));
     Ok(coverage.chain(others.iter().map(|data| data.coverage(&catalog))).all(|coverage| match coverage {
-        Coverage::Backup(backup) => !is_name || backup.repository == *reference,
+        Coverage::Backup(backup) => {
+            !is_name
+                || backup.repository == *reference
+                || schedule.spec.also_to.as_ref() == Some(&backup.repository)
+        }
         Coverage::Problem(problem) => matches!(problem.reason, Reason::Skipped | Reason::StoresRepository),
     }))
 }
 
-/// Prints what a recovery needs, and warns if the repository would not survive the cluster.
-pub(super) async fn print_recovery(session: &Session, schedule: &BackupSchedule) -> Result<()> {
+/// Prints what a recovery needs, and warns if a repository would not survive the cluster.
+pub(crate) async fn print_recovery(session: &Session, schedule: &BackupSchedule) -> Result<()> {
+    print_recovery_from(session, schedule, &schedule.spec.repository).await?;
+    let Some(second) = &schedule.spec.also_to else { return Ok(()) };
+    writeln!(
+        session.out,
+        "The second repository is enough by itself. If both survive, use the one with the later backup in `stead \
+         backup ls`."
+    );
+    print_recovery_from(session, schedule, second).await
+}
+
+async fn print_recovery_from(session: &Session, schedule: &BackupSchedule, reference: &str) -> Result<()> {
     let repositories = session.repositories().await?.unwrap_or_default();
-    let Some(repository) = repositories.iter().find(|known| known.matches(&schedule.spec.repository)) else {
+    let Some(repository) = repositories.iter().find(|known| known.matches(reference)) else {
         writeln!(session.out, "An administrator has the location and the password of the backups.");
         return Ok(());
     };
