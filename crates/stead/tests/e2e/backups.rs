@@ -12,6 +12,7 @@ mod newest;
 mod partial;
 mod purpose;
 mod report;
+mod repositories;
 mod schedules;
 mod selective;
 mod slow_link;
