@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use plan_core::objects::{name, namespace};
 use restic_repo::{Backup, Copied, Observer, Origin, Repository, Share};
 use storage_plan::backup::ancestry::Ancestry;
-use storage_plan::backup::maintenance::copy::{self, Held};
+use storage_plan::backup::maintenance::copy::{self, BackupEntry};
 use storage_plan::backup::maintenance::expiry::{self, Verdict};
 use storage_plan::backup::maintenance::{
     BackupMaintenance, BackupMaintenanceStatus as Status, CopySpec, PruneSpec,
@@ -180,7 +180,7 @@ impl Job {
         };
         let mut lists = self.list()?;
         lists.iter_mut().for_each(|list| list.retain(is_included));
-        let held = |backup: &Backup| Held { id: backup.id.clone(), fingerprint: backup.fingerprint() };
+        let held = |backup: &Backup| BackupEntry { id: backup.id.clone(), fingerprint: backup.fingerprint() };
         let [first, second] = lists.each_ref().map(|list| Vec::from_iter(list.iter().map(held)));
         let transfers = copy::compare([&first, &second], shared_before, &self.expired(schedule, &lists)?);
         let steps = Steps { observer, done: Cell::new(0) };

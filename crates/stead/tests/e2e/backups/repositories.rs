@@ -8,7 +8,7 @@ use super::OffsiteStorage;
 use super::bucket::Bucket;
 use super::selective::{in_pod, stateful_set};
 use crate::harness::{Stead, command, until};
-use crate::protection::{assert_contains, output_of};
+use crate::protection::{assert_contains, findings, output_of};
 
 fn start(name: &str) -> Stead {
     let stead = Stead::start(name, &["busybox"]);
@@ -105,7 +105,8 @@ fn survive_outages(stead: &Stead, near: &Path, far: &Path) {
     set_mounted(far, false);
     let (only_near, output) = back_up(stead, "near");
     assert_contains(&output, "do not have the same backups yet");
-    assert_contains(&stead.expect_failure("status"), "broken");
+    let found = findings(stead, "");
+    assert!(found.iter().any(|one| one.starts_with("broken") && one.contains("far")), "{found:?}");
     set_mounted(near, false);
     set_mounted(far, true);
     assert_contains(

@@ -116,7 +116,7 @@ pub fn shared_before(world: &World, schedule: &BackupSchedule, repositories: &[S
 
 /// A backup in one of the two repositories. Its copies have the same `fingerprint`.
 #[derive(Clone, Debug)]
-pub struct Held<F> {
+pub struct BackupEntry<F> {
     /// Its ID.
     pub id: String,
     /// The value that identifies its contents.
@@ -134,14 +134,14 @@ pub struct Transfers {
 
 /// Compares the backups of two repositories, each oldest first. `expired` has those that the schedule would remove.
 pub fn compare<F: Ord>(
-    repositories: [&[Held<F>]; 2],
+    repositories: [&[BackupEntry<F>]; 2],
     shared_before: &BTreeSet<String>,
     expired: &BTreeSet<F>,
 ) -> Transfers {
     let mut transfers = Transfers::default();
     for (side, own) in repositories.into_iter().enumerate() {
         let other: BTreeSet<&F> = repositories[1 - side].iter().map(|backup| &backup.fingerprint).collect();
-        for Held { id, fingerprint } in own.iter().rev().take(MAX_CONSIDERED) {
+        for BackupEntry { id, fingerprint } in own.iter().rev().take(MAX_CONSIDERED) {
             if other.contains(fingerprint) || shared_before.contains(id) {
                 transfers.shared.insert(id.clone());
             } else if !expired.contains(fingerprint) {
@@ -169,7 +169,7 @@ mod tests {
         let ids = |letters: &str| BTreeSet::from_iter(letters.chars().map(String::from));
         // A capital letter is a copy with another ID, as `restic copy` writes it.
         let held = |letters: &str| {
-            let backup = |id: char| Held { id: id.to_string(), fingerprint: id.to_ascii_lowercase() };
+            let backup = |id: char| BackupEntry { id: id.to_string(), fingerprint: id.to_ascii_lowercase() };
             Vec::from_iter(letters.chars().map(backup))
         };
         for (first, second, before, expired, forward, back, shared) in [
