@@ -1,5 +1,6 @@
 #!/bin/bash
-# Keeps the binary log from filling the volume. MySQL itself limits only its age.
+# Keeps the binary log from filling the volume, and within the ceiling of `stead protect --keep-at-most`. MySQL itself
+# limits only its age, and only when it starts a new file.
 declare name
 source /scripts/lib.sh
 source /scripts/service.sh
@@ -33,14 +34,37 @@ purge() {
   unreported=$(date -u +%FT%TZ)
 }
 
+# Usage: purge_before SECONDS. Removes the files that begin before that time. It fails while a replica reads one.
+purge_before() {
+  local file keep created
+  while read -r file; do
+    keep=${file##*/}
+    created=$(od -An -tu4 -j4 -N4 "data/$keep") || return  # The time of the first event
+    ((created < $1)) || break
+  done < data/binlog.index
+  starts_with "$keep" || { sql "PURGE BINARY LOGS TO '$keep'" && starts_with "$keep"; }
+}
+
+# stead advances the time in this key at least twice a day. A new file for each lets the older ones go in time.
+apply_ceiling() {
+  local before
+  read -r _ before 2> /dev/null < /scripts/stead-keep-at-most
+  [[ $before =~ ^[0-9]+$ && $before != "$purged" && -e /tmp/started ]] && ((SECONDS >= next_purge)) || return 0
+  next_purge=$((SECONDS + 5))
+  [ "$before" = "$rotated" ] || sql 'FLUSH LOCAL BINARY LOGS' || return
+  rotated=$before
+  purge_before "$before" && purged=$before
+}
+
 # The annotation raises an alert
 publish() {
   local patch='{"metadata": {"annotations": {"stead.dev/log-purged-at": "'$unreported'"}}}'
   api PATCH api/v1 "configmaps/$name-status" "$patch" > /dev/null && unreported=''
 }
 
-checked='' unreported='' next_report=0
+checked='' unreported='' next_report=0 rotated='' purged='' next_purge=0
 while nap; do
+  apply_ceiling
   read -rd '' index 2> /dev/null < data/binlog.index  # It changes with each new file
   if [[ $index != "$checked" && -e /tmp/started ]] && purge; then checked=$index; fi
   if [[ $unreported ]] && ((SECONDS >= next_report)); then

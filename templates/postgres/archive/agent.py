@@ -1,5 +1,6 @@
 """Runs beside each server. On the primary, it enables pgbackrest-push.sh, takes base backups and reports problems."""
 import json
+import math
 import os
 import socket
 import ssl
@@ -16,7 +17,7 @@ import psycopg2
 from archive import (AGENT_PORT, CONFIG, NAME, NAMESPACE, URL, Backup, Failure, Stanza, backups, cause, duration, log,
                      stanzas, tls)
 from history import REMOTE, History, gaps, listing, queue
-from repository import expire
+from repository import ceiling, expire
 
 SHARED = Path(os.environ["PGHOST"])
 TARGET, PUSH_ERROR = SHARED / "archive-target", SHARED / "archive-error"
@@ -63,6 +64,7 @@ class Primary:
         self.next_attach = self.next_backup = self.next_survey = self.next_check = 0.0
         self.gap_reported_until = self.broken_at = 0.0
         self.backoff = 2
+        self.applied_ceiling = 0.0
 
     def step(self) -> None:
         if (not TARGET.exists() or self.repository != repository) and time.monotonic() > self.next_attach:
@@ -82,6 +84,8 @@ class Primary:
             self.finish_backup()
         elif TARGET.exists() and time.monotonic() > self.next_backup:
             self.start_backup()
+        if URL and self.backups and not (self.process or self.clones) and ceiling()[1] > self.applied_ceiling:
+            self.expire_backups()
 
     def attach(self) -> None:
         """Compares the archive with this server. A restarted archive may have lost data."""
@@ -137,8 +141,11 @@ class Primary:
         # A recovery starts from the latest backup, which must not be a clone's
         of_clones = [backup.time for backup in backups(*self.clones) if backup.time < now]
         since = max([now - INTERVAL, self.broken_at, *of_clones])
-        if not any(backup.time > since for backup in self.backups):
-            has_full = any(backup.type == "full" and now - backup.time < FULL_INTERVAL for backup in self.backups)
+        full_age = min((now - backup.time for backup in self.backups if backup.type == "full"), default=math.inf)
+        # A full backup can reach the ceiling only after another has replaced it
+        needs_full = full_age > ceiling()[0] / 3
+        if needs_full or not any(backup.time > since for backup in self.backups):
+            has_full = full_age < FULL_INTERVAL and not needs_full
             options = [f"--type={'diff' if has_full else 'full'}", *self.history.options(cast(str, self.stanza))]
             self.output = tempfile.TemporaryFile("w+", errors="replace")
             self.process = subprocess.Popen(["pgbackrest", "backup", *options], stderr=self.output)
@@ -158,12 +165,16 @@ class Primary:
             self.backup_error = f"the last base backup failed: {failure}"
             self.next_backup, self.backoff = time.monotonic() + self.backoff, min(self.backoff * 2, 600)
             log(self.backup_error)
-        # A bucket has no locks, so only the process that takes backups can safely delete them
         if URL and not self.backup_error:
-            try:
-                expire(backups(*stanzas(*REMOTE).values()))
-            except Failure as failure:
-                self.backup_error = f"cannot delete expired backups: {failure}"
+            self.expire_backups()
+
+    def expire_backups(self) -> None:
+        """A bucket has no locks, so only the process that takes backups can safely delete them."""
+        self.applied_ceiling = ceiling()[1]
+        try:
+            expire(backups(*stanzas(*REMOTE).values()))
+        except Failure as failure:
+            self.backup_error = f"cannot delete expired backups: {failure}"
 
     def cancel_backup(self) -> None:
         if self.process:

@@ -1,5 +1,6 @@
 //! The Backup and BackupSchedule kinds.
 
+pub mod ceiling;
 pub mod excluded_paths;
 pub mod gaps;
 mod progress;
@@ -134,6 +135,10 @@ pub struct BackupScheduleSpec {
     pub bandwidth_limit: Option<Quantity>,
     /// The backups to keep. The default is all. With `protection`, the default of `keepWithin` is `48h`.
     pub retention: Retention,
+    /// The greatest age of the data in any copy of the schedule's scope, such as `30d`. It overrides all retention
+    /// rules, and also applies to manual copies and to other repositories.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_at_most: Option<String>,
     /// Whether to read back a rotating share of the data after backups. The default is true.
     pub verify: Option<bool>,
     /// The restore to rehearse after each complete backup.
@@ -158,6 +163,9 @@ pub struct BackupScheduleStatus {
     /// The workloads that `spec.protection` covers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub protected: Vec<ProtectedWorkload>,
+    /// The time that counts towards `spec.keepAtMost`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock: Option<ceiling::CeilingClock>,
     /// The last error in setting up the protected workloads' copies.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub protection_error: String,

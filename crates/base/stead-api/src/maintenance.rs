@@ -6,6 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::ceiling::{CeilingResult, CeilingSpec};
 use crate::backup::retention::Retention;
 use crate::backup::{Phase, Progress, Retries};
 
@@ -144,6 +145,9 @@ pub struct PruneSpec {
     /// Considers the backups of the cluster with this ID instead of this cluster's. Only valid in `kube-system`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
+    /// Applies a ceiling instead of the other options.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ceiling: Option<CeilingSpec>,
     /// Reports the result without removing anything.
     pub dry_run: bool,
 }
@@ -186,6 +190,9 @@ pub struct BackupMaintenanceStatus {
     /// The IDs of the backups that cannot be restored completely.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<String>,
+    /// The result of applying a ceiling.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ceiling: Option<CeilingResult>,
     /// The result of a listing, oldest first. It is limited to the latest 2000 backups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<ListedBackup>,
@@ -220,6 +227,12 @@ pub struct ListedBackup {
     pub size: u64,
     /// The bytes that it added to the repository.
     pub added: u64,
+    /// The time from which a prune removes it if the schedule keeps running, in RFC 3339 format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+    /// The reason why it never expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_because: Option<String>,
     /// The volumes whose absence makes it partial.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<String>,

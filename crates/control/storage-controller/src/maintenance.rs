@@ -1,9 +1,16 @@
 //! Runs a BackupMaintenance. A new leader repeats an interrupted one from its start.
 
+mod ceiling;
 mod compare;
 mod copy;
 mod execute;
+mod list;
+mod nodes;
+mod parts;
 mod recover;
+mod smaller;
+#[cfg(test)]
+mod tests;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -34,6 +41,11 @@ impl Execute for BackupMaintenance {
         (): &mut (),
         cancel: &CancellationToken,
     ) -> Result<Plan> {
+        let ceiling = self.spec.prune.as_ref().and_then(|prune| prune.ceiling.as_ref());
+        if let Some(spec) = ceiling.filter(|ceiling| ceiling.nodes) {
+            let result = nodes::run(cx, self, spec).await?;
+            return Ok(finish(&cx.latest(self), result, cx.now()));
+        }
         let result = match &self.spec.recover {
             Some(spec) => recover::run(cx, self, spec, cancel).await?,
             None if self.spec.compare.is_some() => compare::run(cx).await,
@@ -108,11 +120,13 @@ async fn attempt(
         return with_progress(cx, run, || *counters.borrow(), work).await.context("cannot copy the backups");
     }
     let clock = cx.clock.clone();
-    let cluster = cx.ancestry();
-    let object = Arc::clone(run);
-    let work = blocking(move || {
-        execute(&repository, &object.spec, (&cluster, namespace(&object.metadata)), &clock, &observer)
-    });
+    let ancestry = cx.ancestry();
+    let cluster = execute::Cluster {
+        world: cx.informers.snapshot(),
+        repository: Arc::clone(&described),
+        run: Arc::clone(run),
+    };
+    let work = blocking(move || execute::execute_in(&repository, (&ancestry, &cluster), &clock, &observer));
     let result = with_progress(cx, run, || *counters.borrow(), work).await?;
     // The operation's own result must not be lost: the next check finds the same.
     if !run.spec.is_query()

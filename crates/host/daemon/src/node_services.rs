@@ -23,6 +23,7 @@ fn handler(
         services::KUBELET => cluster::kubelet::serve_proxy(node, stream),
         services::BACKUP_FOLDER => restic_repo::folder::serve(stream).boxed(),
         services::VOLUME_COPIES => node.serve_copies(stream).boxed(),
+        services::VOLUME_EXPIRY => node.serve_expiry(stream).boxed(),
         services::VOLUME_FILES => node.serve_files(stream).boxed(),
         services::VOLUME_PLACEMENT => node.serve_placement(stream).boxed(),
         services::BACKUP_DATA => node.serve_backup_data(stream).boxed(),

@@ -17,7 +17,7 @@ use storage_plan::placement::check_mount;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Error, Storage};
-pub use service::{serve, serve_check, serve_copies};
+pub use service::{serve, serve_check, serve_copies, serve_expiry};
 
 /// The leader's open sessions, by volume.
 #[derive(Default)]

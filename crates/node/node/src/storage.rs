@@ -40,6 +40,11 @@ impl Node {
         node_storage::placement::serve_copies(&self.host.storage, stream).await
     }
 
+    /// Serves `VOLUME_EXPIRY`.
+    pub async fn serve_expiry(self, stream: ServiceStream) -> io::Result<()> {
+        node_storage::placement::serve_expiry(&self.host.storage, stream).await
+    }
+
     /// Serves `REPLICA_CHECK`.
     pub async fn serve_replica_check(self, stream: ServiceStream) -> io::Result<()> {
         node_storage::placement::serve_check(&self.host.storage, stream).await

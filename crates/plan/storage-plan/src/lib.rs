@@ -47,4 +47,5 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &backup::record::RecordPlanner,
     &backup::HostPathPlanner,
     &backup::maintenance::MaintenancePlanner,
+    &backup::ceiling::CeilingPlanner,
 ];

@@ -13,6 +13,7 @@ mod partial;
 mod purpose;
 mod report;
 mod repositories;
+mod retention;
 mod schedules;
 mod selective;
 mod slow_link;

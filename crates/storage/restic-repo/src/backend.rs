@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fmt, fs};
 
 use async_trait::async_trait;
@@ -29,6 +30,10 @@ pub(crate) trait Backend: fmt::Debug + Send + Sync {
     async fn remove(&self, kind: Kind, id: Id) -> Result<()>;
     /// Removes the temporary files of killed writers. The caller holds an exclusive lock.
     async fn remove_partial_packs(&self) -> Result<()>;
+    /// Returns whether a write has shown that the storage keeps deleted files as versions.
+    fn is_versioned(&self) -> bool {
+        false
+    }
 }
 
 /// Lists the config file by reading it, because the response to a HEAD request would lack the cause of an error.
@@ -44,17 +49,18 @@ pub(crate) struct Objects {
     /// The prefix of all object names.
     prefix: Path,
     folder: Option<PathBuf>,
+    is_versioned: AtomicBool,
 }
 
 impl Objects {
     pub(crate) fn bucket(store: impl ObjectStore, prefix: Path) -> Self {
-        Self { store: Box::new(store), prefix, folder: None }
+        Self { store: Box::new(store), prefix, folder: None, is_versioned: false.into() }
     }
 
     pub(crate) fn folder(path: &std::path::Path) -> Result<Self> {
         // Acknowledged writes must survive a power failure.
         let store = Box::new(LocalFileSystem::new_with_prefix(path)?.with_fsync(true));
-        Ok(Self { store, prefix: Path::default(), folder: Some(path.to_owned()) })
+        Ok(Self { store, prefix: Path::default(), folder: Some(path.to_owned()), is_versioned: false.into() })
     }
 
     fn prefixed(&self, path: &Path) -> Path {
@@ -95,7 +101,14 @@ impl Backend for Objects {
             let message = "the whole repository has disappeared: check that its disk is mounted";
             return Err(Fault::Permanent(message.to_owned()).into());
         }
-        self.store.put(&self.prefixed(&kind.path(&id)), content).await.map(drop)
+        let written = self.store.put(&self.prefixed(&kind.path(&id)), content).await?;
+        // A bucket whose versioning is suspended responds with `null`.
+        self.is_versioned.store(written.version.is_some_and(|version| version != "null"), Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn is_versioned(&self) -> bool {
+        self.is_versioned.load(Ordering::Relaxed)
     }
 
     async fn remove(&self, kind: Kind, id: Id) -> Result<()> {

@@ -37,6 +37,7 @@ mod fault;
 pub mod folder;
 mod format;
 mod index;
+mod inspect;
 mod inventory;
 mod journal;
 mod keys;
@@ -66,7 +67,7 @@ pub use restic_location::{endpoint, settings};
 
 pub use error::Error;
 pub use lock::Lock;
-pub use maintenance::{Copied, Observer, Pruned, Share, Verified};
+pub use maintenance::{Copied, Excerpt, Observer, Pruned, Share, Verified};
 pub use origin::Origin;
 pub use passwords::RemainingKeys;
 pub use remote::Source;

@@ -5,6 +5,7 @@
 
 mod check;
 mod copy;
+mod excerpt;
 mod plan;
 mod prune;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 pub use copy::Copied;
+pub use excerpt::Excerpt;
 pub use prune::Pruned;
 pub use verify::{Share, Verified};
 

@@ -2,6 +2,12 @@
 
 use crate::repository::Backup;
 
+/// The key of the tag that names the backup of which another is a smaller version.
+const REPLACES: &str = "replaces";
+/// The key of the tag of a remnant. Its value is the scope of the original.
+const REMNANT: &str = "remnant";
+const OF_CLUSTER: &str = "cluster";
+
 /// The origin of a backup. Backups of earlier releases have none of these fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
@@ -68,6 +74,40 @@ impl Backup {
     /// Returns whether no volume is missing.
     pub fn is_complete(&self) -> bool {
         self.missing().is_empty()
+    }
+
+    /// Returns the short ID of the backup of which this one is a smaller version.
+    pub fn replaces(&self) -> Option<&str> {
+        self.tag_values(REPLACES).pop()
+    }
+
+    /// Returns whether it has only the last copies from an expired backup.
+    pub fn is_remnant(&self) -> bool {
+        !self.tag_values(REMNANT).is_empty()
+    }
+
+    /// Returns the namespace whose prunes own it, or `None` for the cluster. A remnant has its original's.
+    pub fn owning_namespace(&self) -> Option<String> {
+        self.origin().namespace.filter(|_| self.tag_values(REMNANT) != [OF_CLUSTER])
+    }
+
+    /// Returns the tags for a smaller version of this backup.
+    pub fn replacement_tags(&self) -> Vec<String> {
+        let others = self.tags.iter().filter(|tag| tag.split('=').next() != Some(REPLACES)).cloned();
+        others.chain([format!("{REPLACES}={}", self.id)]).collect()
+    }
+
+    /// Returns the tags for a remnant of this backup. `is_relevant` selects those about its data by their values.
+    pub fn remnant_tags(&self, origin: &Origin, is_relevant: impl Fn(&str) -> bool) -> Vec<String> {
+        let own = self.origin().tags();
+        let mut tags = self.tags.clone();
+        tags.retain(|tag| {
+            !own.contains(tag) && tag.split_once('=').is_some_and(|(_, value)| is_relevant(value))
+        });
+        tags.extend(origin.tags());
+        let scope = if self.owning_namespace().is_none() { OF_CLUSTER } else { "namespace" };
+        tags.extend([format!("{REMNANT}={scope}"), format!("{REPLACES}={}", self.id)]);
+        tags
     }
 
     fn tag_values(&self, key: &str) -> Vec<&str> {

@@ -128,7 +128,7 @@ impl Contents {
     }
 
     /// Attributes an error to a path. A failed request is not damage.
-    fn error_at(&self, path: &Path) -> impl Fn(StorageError) -> Error + use<> {
+    pub(crate) fn error_at(&self, path: &Path) -> impl Fn(StorageError) -> Error + use<> {
         let location = self.location.clone();
         let backup = self.backup.clone();
         let path = path.to_owned();

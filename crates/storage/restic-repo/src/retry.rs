@@ -156,6 +156,10 @@ impl Backend for Retrying {
     async fn remove_partial_packs(&self) -> Result<()> {
         self.retry(|| self.inner.remove_partial_packs()).await
     }
+
+    fn is_versioned(&self) -> bool {
+        self.inner.is_versioned()
+    }
 }
 
 #[cfg(test)]

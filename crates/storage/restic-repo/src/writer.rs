@@ -174,6 +174,21 @@ impl Writer {
         description: &str,
         tags: Vec<String>,
     ) -> Result<Backup, Error> {
+        let (tree, summary) = self.store_root(root)?;
+        let host = host.to_owned();
+        let description = description.to_owned();
+        let backup =
+            NewBackup { started_at: self.started_at, host, description, tags, catalog, tree, summary };
+        self.repository.commit(&self.lock, backup)
+    }
+
+    /// Stores all that has been added, for a caller that commits it while it holds the returned lock.
+    pub(crate) fn finish_tree(&self) -> Result<(Id, Summary, &Lock), Error> {
+        let (tree, summary) = self.store_root(&self.root.lock())?;
+        Ok((tree, summary, &self.lock))
+    }
+
+    fn store_root(&self, root: &Directory) -> Result<(Id, Summary), Error> {
         let mut totals = Totals::default();
         let tree = self.store_directory(root, &mut totals)?;
         let added = self.packer.finish()?;
@@ -187,11 +202,7 @@ impl Writer {
             total_bytes_processed: totals.bytes,
             ..added
         };
-        let host = host.to_owned();
-        let description = description.to_owned();
-        let backup =
-            NewBackup { started_at: self.started_at, host, description, tags, catalog, tree, summary };
-        self.repository.commit(&self.lock, backup)
+        Ok((tree, summary))
     }
 
     fn store_directory(&self, dir: &Directory, totals: &mut Totals) -> Result<Id, Error> {

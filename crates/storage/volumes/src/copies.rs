@@ -17,10 +17,10 @@ use crate::{TrashedVolume, VolumeError, VolumeSpec, Volumes, positions, stored};
 const MAX_REPORTED_ENTRIES: usize = 8;
 
 /// A directory that may have a complete copy.
-struct CopyDir {
+pub(crate) struct CopyDir {
     name: String,
     dir: PathBuf,
-    copy: Result<Option<StoredCopy>, VolumeError>,
+    pub(crate) copy: Result<Option<StoredCopy>, VolumeError>,
 }
 
 impl Volumes {
@@ -57,7 +57,7 @@ impl Volumes {
     }
 
     /// Reads the copies on this disk, except for those in its trash.
-    fn find_copies(&self) -> Result<Vec<CopyDir>, VolumeError> {
+    pub(crate) fn find_copies(&self) -> Result<Vec<CopyDir>, VolumeError> {
         let mut names = self.names()?;
         names.sort();
         let mut found = Vec::new();
@@ -158,7 +158,7 @@ impl Volumes {
 }
 
 impl TrashedVolume {
-    fn with_claim(&self, copy: StoredCopy) -> StoredCopy {
+    pub(crate) fn with_claim(&self, copy: StoredCopy) -> StoredCopy {
         let record = stored::read_json(&self.dir.join(CLAIM_RECORD));
         StoredCopy { deleted_claim: record.ok().and_then(stored::Stored::intact), ..copy }
     }

@@ -32,6 +32,7 @@
 //! - Commands move directories themselves and create objects through the API. `undelete` therefore works while stead
 //!   is stopped, and an interrupted one leaves a volume to adopt.
 
+mod aged;
 mod block_device;
 mod captures;
 mod cluster;
@@ -82,6 +83,7 @@ mod unchanged;
 mod usage;
 mod xfs;
 
+pub use aged::DIFFERENCES;
 pub use block_device::{BlockDevice, DeviceError};
 pub use captures::Capture;
 pub use cluster::Cluster;

@@ -22,6 +22,7 @@ const FILES: &str = include_str!("repository.json");
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) id: String,
+    pub(crate) time: jiff::Timestamp,
     pub(crate) is_complete: bool,
     pub(crate) is_from_drill: bool,
     /// The last write of each set whose volumes it has from one instant.
@@ -73,5 +74,11 @@ fn read(repository: &Repository, backup: &restic_repo::Backup, is_from_drill: bo
     }
     let last = |set: Set| Some((set, disk::instant(set, |claim| claims.get(claim).copied())?));
     let sets = Set::ALL.into_iter().filter_map(last).collect();
-    Ok(Stored { id: backup.full_id(), is_complete: backup.is_complete(), is_from_drill, sets })
+    Ok(Stored {
+        id: backup.full_id(),
+        time: backup.started_at,
+        is_complete: backup.is_complete(),
+        is_from_drill,
+        sets,
+    })
 }

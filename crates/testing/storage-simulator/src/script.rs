@@ -254,6 +254,8 @@ pub(crate) enum Event {
     Drill,
     /// Runs `stead protect`, and then visits this many days, evenly spread over a year.
     ProtectForAYear(u32),
+    /// The same with `--keep-at-most 30d`.
+    ProtectForAYearWithCeiling(u32),
     SaveState,
     /// Runs `stead store restore` with the last saved state.
     RestoreState,

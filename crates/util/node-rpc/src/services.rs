@@ -32,6 +32,8 @@ pub const SNAPSHOT_COMPARISON: &str = "snapshot-comparison";
 pub const USAGE: &str = "usage";
 /// Receives a PVC's namespace and name, and lists its copies (`storage_plan::copies::StoredCopy`).
 pub const VOLUME_COPIES: &str = "volume-copies";
+/// Lists the copies that are not live data, and removes some (`storage_plan::backup::ceiling::nodes::Request`).
+pub const VOLUME_EXPIRY: &str = "volume-expiry";
 /// Reads and writes single files of a volume, and reads those of its copies ([`crate::files::node`]).
 pub const VOLUME_FILES: &str = "volume-files";
 /// Reads and changes a node's copies (`storage_plan::placement::protocol`).

@@ -5,7 +5,7 @@ from unittest.mock import MagicMock, Mock
 import agent
 import pytest
 from archive import Failure
-from fakes import NOW, segment, stanza, write
+from fakes import DAY, NOW, segment, stanza, write
 
 
 @pytest.fixture
@@ -70,6 +70,14 @@ def test_archiving_is_enabled_for_this_run_of_the_server(clock, primary):
 def test_backups_are_daily_and_full_once_a_week(backups, popen, primary, existing, started):
     backups += existing
     primary.step()
+    primary.step()
+    assert [call.args[0][2] for call in popen.call_args_list] == started
+
+
+@pytest.mark.parametrize("age, started", [(1.5, []), (2.5, ["--type=full"])])
+def test_ceiling_makes_full_backups_more_frequent(backups, monkeypatch, popen, primary, age, started):
+    monkeypatch.setattr(agent, "ceiling", lambda: (6 * DAY, NOW - 6 * DAY))
+    backups += [("full", age), ("diff", 0.5)]
     primary.step()
     assert [call.args[0][2] for call in popen.call_args_list] == started
 

@@ -4,7 +4,7 @@ from unittest.mock import MagicMock, Mock
 import archive
 import pytest
 import repository
-from fakes import stanza, write
+from fakes import DAY, NOW, stanza, write
 
 
 @pytest.mark.parametrize("text, seconds", [("45s", 45), ("2m", 120), ("12h", 43200), ("7d", 604800)])
@@ -80,3 +80,30 @@ def test_status_is_the_most_urgent_problem(monkeypatch, tmp_path, ages, problem,
     with pytest.raises(SystemExit):
         repository.monitor()
     assert repository.STATUS.read_text() == status + "\n"
+
+
+@pytest.mark.parametrize("first, second, kept, is_reported", [
+    ([], [("full", 9), ("diff", 6), ("full", 4), ("full", 1)], ["full-4", "full-1"], False),
+    ([("full", 9)], [("full", 1)], ["full-1"], False),
+    ([], [("full", 12), ("full", 9), ("diff", 1)], ["full-9"], True),
+    ([("full", 9), ("diff", 2)], [("full", 1)], ["full-9", "full-1"], True),
+])
+def test_ceiling_spares_only_the_base_backup_that_wal_needs(monkeypatch, tmp_path, first, second, kept, is_reported):
+    monkeypatch.setattr(repository, "CEILING", write(tmp_path / "ceiling", f"{5 * DAY} {NOW - 5 * DAY}"))
+    known = archive.backups(stanza("2", *second), stanza("1", *first))
+    assert [backup.label for backup in repository.retained(known)] == kept
+    assert ("the remaining WAL needs it" in (repository.overdue(known) or "")) == is_reported
+
+
+def test_ceiling_follows_the_time_that_stead_has_counted(clock, monkeypatch, tmp_path):
+    calls = []
+    monkeypatch.setattr(repository, "ROOT", tmp_path)
+    monkeypatch.setattr(repository, "pgbackrest", lambda *arguments: calls.append(arguments[2]))
+    monkeypatch.setattr(repository, "CEILING", write(tmp_path / "ceiling", f"{5 * DAY} {NOW - 5 * DAY}"))
+    known = archive.backups(stanza("1", ("full", 4), ("full", 1)))
+    clock.now += 3 * DAY
+    repository.expire(known)
+    assert not calls
+    repository.CEILING.write_text(f"{5 * DAY} {NOW - 2 * DAY}")
+    repository.expire(known)
+    assert calls == ["--repo1-retention-full=1"]

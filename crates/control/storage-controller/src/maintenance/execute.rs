@@ -1,17 +1,24 @@
 //! Lists, verifies or prunes an open repository. The CLI also calls this when no cluster has the repository.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use apimachinery::inject::Clock;
 use apimachinery::size::format_bytes;
+use plan_core::World;
+use plan_core::objects::namespace;
 use restic_repo::{Backup, Observer, Origin, Repository, Share};
 use storage_plan::backup::ancestry::{Ancestry, Provenance};
 use storage_plan::backup::maintenance::expiry::{self, Candidate, Verdict};
 use storage_plan::backup::maintenance::reasons::DAMAGED;
 use storage_plan::backup::maintenance::{
-    BackupMaintenanceSpec, BackupMaintenanceStatus as Status, ListedBackup, PruneSpec,
+    BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus as Status, ListedBackup, PruneSpec,
+    remnant,
 };
-use storage_plan::backup::{Phase, SYSTEM_NAMESPACE};
+use storage_plan::backup::{BackupRepository, Phase, SYSTEM_NAMESPACE};
 use storage_plan::operation::Reason;
 
+use super::{ceiling, list, smaller};
 use crate::ancestry::provenance;
 use crate::layout::Catalog;
 use crate::{Error, Result};
@@ -20,6 +27,46 @@ use crate::{Error, Result};
 const MAX_NAMED: usize = 5;
 const REPAIR_ADVICE: &str = "a new backup repairs the data that the volumes still have, and `stead backup prune \
                              --remove ID` removes a backup that stays damaged";
+
+/// The running cluster that has a repository.
+pub(super) struct Cluster {
+    pub(super) world: World,
+    pub(super) repository: Arc<BackupRepository>,
+    pub(super) run: Arc<BackupMaintenance>,
+}
+
+/// Like [`execute`], in the leader. A ceiling and the expiry of backups depend on the cluster's objects.
+pub(super) fn execute_in(
+    repository: &Repository,
+    (ancestry, cluster): (&Ancestry, &Cluster),
+    clock: &Clock,
+    observer: Observer<'_>,
+) -> Result<Status> {
+    let spec = &cluster.run.spec;
+    let scope = (ancestry, namespace(&cluster.run.metadata));
+    match spec.prune.as_ref().and_then(|prune| prune.ceiling.as_ref()) {
+        Some(limit) => ceiling::apply(repository, limit, (ancestry, cluster), clock.now(), observer),
+        None if spec.list.is_some() => list_visible(repository, scope, Some(cluster), clock),
+        None => execute(repository, spec, scope, clock, observer),
+    }
+}
+
+fn is_visible(backup: &Backup, (ancestry, namespace): (&Ancestry, &str)) -> bool {
+    namespace == SYSTEM_NAMESPACE
+        || provenance(ancestry, backup).is_ancestor()
+            && backup.origin().namespace.is_none_or(|scope| scope == namespace)
+}
+
+fn list_visible(
+    repository: &Repository,
+    scope: (&Ancestry, &str),
+    cluster: Option<&Cluster>,
+    clock: &Clock,
+) -> Result<Status> {
+    let backups = list::list(repository, scope, cluster, |backup| is_visible(backup, scope), clock.now())?;
+    let message = format!("found {}", count(backups.len()));
+    Ok(Status { kept: backups.len() as u64, backups, ..completed(message) })
+}
 
 /// Runs an operation on behalf of a cluster's namespace, and returns its final status. This function blocks.
 ///
@@ -33,24 +80,12 @@ pub fn execute(
     clock: &Clock,
     observer: Observer<'_>,
 ) -> Result<Status> {
-    let is_visible = |backup: &Backup| {
-        let origin = backup.origin();
-        namespace == SYSTEM_NAMESPACE
-            || provenance(cluster, backup).is_ancestor()
-                && origin.namespace.is_none_or(|scope| scope == namespace)
-    };
+    let is_visible = |backup: &Backup| is_visible(backup, (cluster, namespace));
     if let Some(spec) = &spec.prune {
         return prune(repository, spec, (cluster, namespace), clock, observer);
     }
     let Some(spec) = &spec.verify else {
-        let backups: Vec<_> = repository
-            .list()?
-            .into_iter()
-            .filter(is_visible)
-            .map(|backup| listed(backup, namespace))
-            .collect();
-        let message = format!("found {}", count(backups.len()));
-        return Ok(Status { kept: backups.len() as u64, backups, ..completed(message) });
+        return list_visible(repository, (cluster, namespace), None, clock);
     };
     let share = spec.since.as_ref().map_or(Share::All, |since| Share::Due(since.0, clock.now()));
     let found = repository.verify(is_visible, share, observer)?;
@@ -82,16 +117,21 @@ fn prune(
     clock: &Clock,
     observer: Observer<'_>,
 ) -> Result<Status> {
-    let mut considered = 0;
-    let mut foreign = 0;
-    let mut newest = String::new();
     let refused = |message| Error::Classified(Reason::RemovalRefused, message);
-    let select = |backups: Vec<Backup>| {
+    let decide = |backups: &[Backup]| {
         let mut catalog = Catalog::new(repository);
         let candidates = backups.iter().map(|backup| candidate(&mut catalog, ancestry, backup));
         let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
         let verdicts = expiry::decide(&candidates, spec, (&ancestry.cluster, namespace), clock.now());
-        let verdicts = verdicts.map_err(|refusal| refused(refusal.to_string()))?;
+        Ok((verdicts.map_err(|refusal| refused(refusal.to_string()))?, candidates))
+    };
+    let notes =
+        if spec.retention.is_empty() { BTreeMap::new() } else { shrink(repository, spec, decide, observer)? };
+    let mut considered = 0;
+    let mut foreign = 0;
+    let mut newest = String::new();
+    let select = |backups: Vec<Backup>| {
+        let (verdicts, _) = decide(&backups)?;
         considered = verdicts.iter().filter(|verdict| **verdict != Verdict::Ignore).count();
         if considered == 0
             && let Some(id) = &spec.cluster
@@ -103,17 +143,14 @@ fn prune(
             return Err(refused(message));
         }
         foreign = backups.len() - considered;
-        newest = describe_newest(&backups, &verdicts);
+        newest = describe_newest(&backups, &verdicts, &notes);
         let expired = backups.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict == Verdict::Remove);
         Ok(expired.map(|(backup, _)| backup).collect())
     };
     let pruned = repository.prune(select, spec.dry_run, observer)?;
     let location = repository.location();
     if !pruned.damaged_backups.is_empty() {
-        let ids = abbreviate(&pruned.damaged_backups);
-        let message =
-            format!("{location} was not pruned, because these backups are damaged: {ids}; {REPAIR_ADVICE}");
-        return Ok(damaged(message, pruned.damaged_backups));
+        return Ok(not_pruned(repository, pruned.damaged_backups));
     }
     let removed = count(pruned.removed.len());
     let kept = considered - pruned.removed.len();
@@ -141,11 +178,47 @@ fn prune(
     })
 }
 
+/// Stores the remnants of the expired backups that have the newest copy of a volume. They make those redundant for the
+/// prune. Returns a note for each backup that stays as it is, because a failure must not prevent the prune.
+fn shrink(
+    repository: &Repository,
+    spec: &PruneSpec,
+    decide: impl Fn(&[Backup]) -> Result<(Vec<Verdict>, Vec<Candidate>)>,
+    observer: Observer<'_>,
+) -> Result<BTreeMap<String, String>> {
+    let _lock = repository.lock_for_reading()?;
+    let backups = repository.list()?;
+    let (verdicts, candidates) = decide(&backups)?;
+    let mut notes = BTreeMap::new();
+    for ((backup, verdict), candidate) in backups.iter().zip(verdicts).zip(candidates) {
+        let Verdict::Newest(needed) = verdict else { continue };
+        let remnants = remnant::select(&candidate.volumes, &needed);
+        if backup.origin().namespace.is_some() && remnants.iter().all(|remnant| remnant.gaps.is_empty()) {
+            continue;
+        }
+        let store = |remnant| smaller::store_remnant(repository, backup, remnant, observer).map(drop);
+        if spec.dry_run {
+            notes.insert(backup.id.clone(), "; it would lose all other data".to_owned());
+        } else if let Err(error) = remnants.iter().try_for_each(store) {
+            notes.insert(backup.id.clone(), format!("; its other data stays too: {error}"));
+        }
+    }
+    Ok(notes)
+}
+
+pub(super) fn not_pruned(repository: &Repository, damaged_backups: Vec<String>) -> Status {
+    let (location, ids) = (repository.location(), abbreviate(&damaged_backups));
+    let message =
+        format!("{location} was not pruned, because these backups are damaged: {ids}; {REPAIR_ADVICE}");
+    damaged(message, damaged_backups)
+}
+
 /// Names the expired backups that are kept, and the way to remove them.
-fn describe_newest(backups: &[Backup], verdicts: &[Verdict]) -> String {
-    let kept = backups.iter().zip(verdicts).filter_map(|(backup, verdict)| match verdict {
-        Verdict::Newest(names) => Some(format!("{} ({})", backup.id, abbreviate(names))),
-        _ => None,
+fn describe_newest(backups: &[Backup], verdicts: &[Verdict], notes: &BTreeMap<String, String>) -> String {
+    let kept = backups.iter().zip(verdicts).filter_map(|(backup, verdict)| {
+        let Verdict::Newest(names) = verdict else { return None };
+        let note = notes.get(&backup.id).map_or("", String::as_str);
+        Some(format!("{} ({}{note})", backup.id, abbreviate(names)))
     });
     match abbreviate(&kept.collect::<Vec<_>>()) {
         none if none.is_empty() => none,
@@ -161,14 +234,15 @@ pub(super) fn candidate(
     ancestry: &Ancestry,
     backup: &Backup,
 ) -> Result<Candidate> {
-    let Origin { cluster, namespace, schedule, .. } = backup.origin();
+    let Origin { cluster, schedule, .. } = backup.origin();
     Ok(Candidate {
         id: backup.full_id(),
         time: backup.started_at,
         finished_at: backup.finished_at,
         cluster,
-        namespace,
+        namespace: backup.owning_namespace(),
         schedule,
+        is_remnant: backup.is_remnant(),
         is_stamped: backup.origin().stamp.is_some(),
         is_diverged: provenance(ancestry, backup) == Provenance::Diverged,
         missing: backup.missing().into_iter().map(str::to_owned).collect(),
@@ -177,7 +251,7 @@ pub(super) fn candidate(
 }
 
 /// Describes a backup without the names of objects that `viewer` may not see.
-fn listed(backup: Backup, viewer: &str) -> ListedBackup {
+pub(super) fn listed(backup: Backup, viewer: &str) -> ListedBackup {
     let is_visible = |name: &&str| viewer == SYSTEM_NAMESPACE || name.starts_with(&format!("{viewer}/"));
     let visible =
         |names: Vec<&str>| names.into_iter().filter(is_visible).map(str::to_owned).collect::<Vec<_>>();
@@ -199,6 +273,7 @@ fn listed(backup: Backup, viewer: &str) -> ListedBackup {
         added,
         missing,
         skipped,
+        ..ListedBackup::default()
     }
 }
 

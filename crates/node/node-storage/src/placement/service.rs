@@ -7,6 +7,7 @@ use std::time::Duration;
 use node_rpc::receive;
 use plan_core::Key;
 use plan_core::storage::inventory::bound_claim;
+use storage_plan::backup::ceiling;
 use storage_plan::placement::protocol::{Command, Listed, Request};
 use storage_plan::placement::{DiskStep, LocalCopy};
 use tunnel::service::ServiceStream;
@@ -69,6 +70,23 @@ pub async fn serve_copies(storage: &Storage, mut stream: ServiceStream) -> io::R
     let list =
         move |volumes: &Volumes| Ok(volumes.copies_of(&namespace, (!claim.is_empty()).then_some(&claim))?);
     respond(&mut stream, storage.on_disk(list).await).await
+}
+
+/// Serves a stream of [`node_rpc::services::VOLUME_EXPIRY`].
+///
+/// # Errors
+///
+/// Fails if the stream is closed early.
+pub async fn serve_expiry(storage: &Storage, mut stream: ServiceStream) -> io::Result<()> {
+    let request: ceiling::nodes::Request = receive(&mut stream).await?;
+    let expire = move |volumes: &Volumes| {
+        if !request.remove.is_empty() {
+            let removed = volumes.remove_aged(&request.remove)?;
+            tracing::info!(?removed, "removed the copies that have reached a ceiling");
+        }
+        Ok(volumes.aged_copies()?)
+    };
+    respond(&mut stream, storage.on_disk(expire).await).await
 }
 
 /// Serves a stream of [`node_rpc::services::REPLICA_CHECK`].

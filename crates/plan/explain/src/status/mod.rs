@@ -4,6 +4,7 @@
 
 pub mod applications;
 mod branches;
+mod ceiling;
 mod checklist;
 mod protection;
 
@@ -115,6 +116,7 @@ pub fn evaluate(world: &World, events: &[Event], namespace: Option<&str>, now: T
     let mut findings = problems(world, events, namespace, now);
     let is_requested = |own: &str| namespace == Some(own) && is_branch(world, own);
     findings.retain(|finding| !is_disposable(world, &finding.namespace) || is_requested(&finding.namespace));
+    ceiling::add_findings(world, namespace, now, &mut findings);
     findings.append(&mut advice);
     let coverage = with_data.iter().map(|workload| catalog.of_workload(*workload));
     let coverage = coverage.chain(others.iter().map(|data| data.coverage(&catalog)));

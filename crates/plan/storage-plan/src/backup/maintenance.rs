@@ -2,7 +2,9 @@
 
 pub mod copy;
 pub mod expiry;
+pub mod forecast;
 mod plan;
+pub mod remnant;
 
 pub use plan::{MaintenanceExt, MaintenancePlanner};
 pub use stead_api::maintenance::*;

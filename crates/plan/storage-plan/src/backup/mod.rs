@@ -3,6 +3,7 @@
 //! **Invariant: an object outside `kube-system` affects only its own namespace.**
 
 pub mod ancestry;
+pub mod ceiling;
 pub mod check;
 pub mod checkpoints;
 pub mod coverage;

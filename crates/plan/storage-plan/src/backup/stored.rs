@@ -87,6 +87,12 @@ impl StoredVolume {
         }
     }
 
+    /// Returns whether two copies in one backup belong to the same consistency group.
+    pub fn is_grouped_with(&self, other: &Self) -> bool {
+        self.volume == other.volume
+            || !self.group.is_empty() && (&self.namespace, &self.group) == (&other.namespace, &other.group)
+    }
+
     /// Returns whether this copy makes `other` redundant. A recreated PVC is another volume, unless it was restored
     /// from `other`.
     pub fn covers(&self, other: &Self) -> bool {

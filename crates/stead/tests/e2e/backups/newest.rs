@@ -68,8 +68,10 @@ fn unmounted_disk_makes_backups_partial_for_its_group_only() {
     let advice = error.split('`').find_map(|part| part.strip_prefix("stead annotate")).expect("a command");
     stead.run(&format!("annotate {advice}"));
     stead.run("backup create");
-    assert_contains(&stead.run(PRUNE), &format!("--remove ID`: {good} (default/ssd)"));
-    stead.run(&format!("backup prune --remove {good}"));
+    let output = stead.run(PRUNE);
+    let remnant = ids(&stead).remove(0);
+    assert_contains(&output, &format!("--remove ID`: {remnant} (default/ssd)"));
+    stead.run(&format!("backup prune --remove {remnant}"));
     assert_eq!(ids(&stead).len(), 1);
 }
 

@@ -55,6 +55,17 @@ fn every_request_follows_the_rules_of_the_strictest_provider() {
 }
 
 #[test]
+fn versioning_shows_after_a_lock() {
+    let bucket = Bucket::start();
+    let repository = with_backup(&location(&bucket, &[]).unwrap());
+    for (version, expected) in [(None, false), (Some("3HL4kqtJlcpX"), true), (Some("null"), false)] {
+        bucket.state().version = version;
+        drop(repository.lock().unwrap());
+        assert_eq!(repository.is_versioned(), expected, "{version:?}");
+    }
+}
+
+#[test]
 fn storage_that_cannot_restore_is_refused_when_it_is_added() {
     let bucket = Bucket::start();
     let location = location(&bucket, &[]).unwrap();

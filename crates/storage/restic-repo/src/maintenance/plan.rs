@@ -10,7 +10,7 @@ use crate::index::{BlobCopy, Index};
 use crate::scratch::ScratchError;
 
 /// The unused data that may remain, relative to the used data. This is restic's default too.
-const MAX_UNUSED_PERCENT: u64 = 5;
+pub(super) const MAX_UNUSED_PERCENT: u64 = 5;
 
 /// The changes to the packs. Packs that are not named stay as they are.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct Plan {
     pub(super) bytes_freed: u64,
 }
 
-pub(super) fn plan(index: &Index, usage: &Usage) -> Result<Plan, ScratchError> {
+pub(super) fn plan(index: &Index, usage: &Usage, max_unused_percent: u64) -> Result<Plan, ScratchError> {
     let Index { table, damage, .. } = index;
     let mut packs = Vec::new();
     for pack in &index.packs {
@@ -64,7 +64,7 @@ pub(super) fn plan(index: &Index, usage: &Usage) -> Result<Plan, ScratchError> {
             candidates.push((pack, pack::length(&needed)));
         }
     }
-    let mut allowance = used_bytes * MAX_UNUSED_PERCENT / 100;
+    let mut allowance = used_bytes * max_unused_percent / 100;
     candidates.sort_by_key(|(pack, needed)| unused_permille(pack, *needed));
     for (pack, needed) in candidates {
         let unused = pack.length - needed;
@@ -120,6 +120,7 @@ mod tests {
             contents in vec(hash_set(0_u8..20, 1..6), 1..10),
             damaged in vec(hash_set(0_u8..20, 0..6), 0..3),
             used in hash_set(0_u8..20, 0..14),
+            percent in prop_oneof![Just(0), Just(MAX_UNUSED_PERCENT)],
         ) {
             let damage = Damage::new(packs(damaged).iter());
             let packs = packs(contents);
@@ -130,7 +131,7 @@ mod tests {
             let mut usage = Usage::new(&index);
             let damage = &index.damage;
             used.iter().for_each(|(kind, id)| _ = usage.add(&index, *kind, id).unwrap());
-            let plan = plan(&index, &usage).unwrap();
+            let plan = plan(&index, &usage, percent).unwrap();
             let copy = |pack: &PackRef| Pack { id: pack.id, blobs: plan.needed.select(&table, pack).unwrap() };
             let copies: Vec<Pack> = plan.rewrite.iter().map(|(pack, _)| copy(pack)).collect();
             let is_removed = |id| plan.delete.contains(&id) || copies.iter().any(|pack| pack.id == id);
@@ -143,7 +144,7 @@ mod tests {
             prop_assert_eq!(available(&after), available(&before));
             prop_assert!(packs.iter().all(|pack| is_removed(pack.id) || !damage.0.contains_key(&pack.id)));
             let size: u64 = after.iter().map(|pack| pack.length()).sum();
-            prop_assert!(size * 100 <= available(&after).values().sum::<u64>() * 105);
+            prop_assert!(size * 100 <= available(&after).values().sum::<u64>() * (100 + percent));
         }
     }
 }

@@ -42,13 +42,36 @@ pub struct Pruned {
 }
 
 impl Repository {
-    /// Takes an exclusive lock, and removes the backups that `select` picks from the list of all, and all unused data.
+    /// Takes an exclusive lock, and removes the backups that `select` picks from the list of all, and most unused data.
     ///
     /// # Errors
     ///
     /// Fails if `select` does, or the repository is locked or cannot be accessed. The remaining backups stay intact.
     pub fn prune<E: From<Error>>(
         &self,
+        select: impl FnOnce(Vec<Backup>) -> Result<Vec<Backup>, E>,
+        dry_run: bool,
+        observer: Observer<'_>,
+    ) -> Result<Pruned, E> {
+        self.prune_to(plan::MAX_UNUSED_PERCENT, select, dry_run, observer)
+    }
+
+    /// Like [`Repository::prune`], but rewrites every pack that has any unused data.
+    ///
+    /// # Errors
+    ///
+    /// As [`Repository::prune`].
+    pub fn prune_completely<E: From<Error>>(
+        &self,
+        select: impl FnOnce(Vec<Backup>) -> Result<Vec<Backup>, E>,
+        observer: Observer<'_>,
+    ) -> Result<Pruned, E> {
+        self.prune_to(0, select, false, observer)
+    }
+
+    fn prune_to<E: From<Error>>(
+        &self,
+        max_unused_percent: u64,
         select: impl FnOnce(Vec<Backup>) -> Result<Vec<Backup>, E>,
         dry_run: bool,
         observer: Observer<'_>,
@@ -63,8 +86,9 @@ impl Repository {
         let inventory = inventory.map_err(self.map_error())?;
         let progress = Progress::new(observer);
         let result = Pruned::default();
+        let protected = HashSet::new();
         let mut prune =
-            Prune { files: &self.files, lock, inventory, progress, result, protected: HashSet::new() };
+            Prune { files: &self.files, lock, inventory, progress, result, protected, max_unused_percent };
         prune.run(roots, &expired, dry_run).map_err(self.map_error())?;
         prune.result.damaged_backups = self.backup_ids(prune.result.damaged_backups)?;
         Ok(Pruned { protected_files: prune.protected.len(), ..prune.result })
@@ -80,6 +104,8 @@ struct Prune<'a> {
     result: Pruned,
     /// The files that the bucket refused to delete.
     protected: HashSet<Id>,
+    /// The unused data that may remain, relative to the used data.
+    max_unused_percent: u64,
 }
 
 impl Prune<'_> {
@@ -142,7 +168,7 @@ impl Prune<'_> {
                 self.result.damaged_backups = usage.damaged;
                 return Ok(None);
             }
-            let plan = plan::plan(&index, &usage)?;
+            let plan = plan::plan(&index, &usage, self.max_unused_percent)?;
             let mut packs = Vec::from_iter(&index.packs);
             packs.retain(|pack| plan.verify.contains(&pack.id) && verified.insert(pack.id));
             let damaged = verify::find_damage(self.files, &index.table, &packs, &mut self.progress)?;

@@ -1,4 +1,5 @@
 mod copies;
+mod excerpts;
 mod memory;
 mod passwords;
 

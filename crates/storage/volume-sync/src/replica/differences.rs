@@ -10,13 +10,11 @@ use std::path::{Path, PathBuf};
 use fs_tree::entry::{EntryKind, display_path};
 use fs_tree::{OpenFile, Target, split};
 use move_agent::change::Change;
-use volumes::Replica;
+use volumes::{DIFFERENCES, Replica};
 
 use crate::Error;
 use crate::tree::PAGE_BYTES;
 
-/// The directory on the replica's disk. Only the user removes its entries.
-const DIR: &str = ".differences";
 /// Lists the ranges that the sparse files beside it have.
 const RANGES_FILE: &str = "ranges.txt";
 
@@ -33,7 +31,7 @@ pub(crate) struct Keeper<'a> {
 impl<'a> Keeper<'a> {
     /// `id` tells the findings of a volume apart.
     pub(crate) fn new(replica: &'a Replica, id: i64) -> Result<Self, Error> {
-        let dir = replica.disk.dir().join(DIR).join(format!("{:.200}-{id}", replica.spec.name));
+        let dir = replica.disk.dir().join(DIFFERENCES).join(format!("{:.200}-{id}", replica.spec.name));
         Ok(Self { replica, data: Target::open(&replica.data_path()?)?, dir, old: None, kept: None })
     }
 

@@ -32,6 +32,7 @@ impl Agent {
             services::VOLUME_TRANSFER => volume_sync::serve(self.volumes.clone(), stream).await?,
             services::VOLUME_PLACEMENT => placement::serve(&*self, &*self, stream).await?,
             services::VOLUME_COPIES => placement::serve_copies(&self.storage, stream).await?,
+            services::VOLUME_EXPIRY => placement::serve_expiry(&self.storage, stream).await?,
             services::REPLICA_CHECK => placement::serve_check(&self.storage, stream).await?,
             services::REPLACE_VOLUME => {
                 self.link.site.sim.report().replace_steps += 1;

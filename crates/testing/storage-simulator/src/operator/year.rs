@@ -3,6 +3,7 @@
 //! The timers of a year would take days to simulate. So the wall clock steps from one visit to the next, which makes
 //! the schedules due, and only the work that follows each step runs on simulated time.
 
+mod ceiling;
 mod checks;
 mod space;
 
@@ -63,12 +64,18 @@ struct Year<'o> {
     disks: Disks,
     seen: Seen,
     next_sample: Instant,
+    has_ceiling: bool,
 }
 
-pub(super) async fn run(operator: &mut Operator, days: u32) -> Result<()> {
+pub(super) async fn run(operator: &mut Operator, days: u32, has_ceiling: bool) -> Result<()> {
     operator.sim.is_idle.store(true, Ordering::Relaxed);
-    let mut year =
-        Year { operator, disks: Disks::default(), seen: Seen::default(), next_sample: Instant::now() };
+    let mut year = Year {
+        operator,
+        disks: Disks::default(),
+        seen: Seen::default(),
+        next_sample: Instant::now(),
+        has_ceiling,
+    };
     year.protect().await?;
     let mut incidents = INCIDENTS.into_iter().cycle();
     let incident_interval = days.div_ceil(MAX_INCIDENTS);
@@ -102,11 +109,15 @@ impl Year<'_> {
     async fn protect(&mut self) -> Result<()> {
         self.write()?;
         let spec = json!({"schedule": "15 3 * * *", "allNamespaces": true, "protection": {"rehearse": false},
-            "retention": {"keepDaily": 7, "keepWeekly": 4, "keepMonthly": 6}});
+            "retention": {"keepDaily": 7, "keepWeekly": 4, "keepMonthly": 6},
+            "keepAtMost": self.has_ceiling.then_some(ceiling::KEEP_AT_MOST)});
         let metadata = json!({"name": "protect", "namespace": SYSTEM_NAMESPACE});
         let schedule =
             json!({"apiVersion": API_VERSION, "kind": "BackupSchedule", "metadata": metadata, "spec": spec});
         self.operator.create(schedule).await?;
+        if self.has_ceiling {
+            self.back_up_by_hand().await?;
+        }
         self.wait(RECOVERY_TIME).await
     }
 
@@ -162,6 +173,13 @@ impl Year<'_> {
                 .transpose()?;
         }
         self.wait(RECOVERY_TIME).await?;
+        if self.has_ceiling && time >= DAY {
+            self.check_ceiling().await?;
+            self.confirm_clock().await?;
+        }
+        if self.has_ceiling {
+            self.check_ceiling().await?;
+        }
         self.check_gaps_are_reported().await;
         Ok(())
     }

@@ -14,6 +14,21 @@ fn full_size_protection_holds_through_each_incident() {
     check(&year(7));
 }
 
+fn year_with_ceiling(days: u32) -> [Event; 3] {
+    [Event::Deploy(Set::Db, "a"), Event::Deploy(Set::Queue, "b"), Event::ProtectForAYearWithCeiling(days)]
+}
+
+#[test]
+fn full_size_ceiling_holds_through_each_incident() {
+    check(&year_with_ceiling(7));
+}
+
+#[test]
+#[ignore = "needs /dev/shm"]
+fn nightly_ceiling_holds_in_every_week() {
+    check(&year_with_ceiling(52));
+}
+
 #[test]
 fn full_size_snapshots_that_fill_a_disk_are_detected() {
     let script =

@@ -46,6 +46,13 @@ fn validate(errors: &mut Errors, path: &Path, maintenance: &Value) {
     }
     let (prune, path) = (&maintenance["spec"]["prune"], path.child("prune"));
     super::check_retention(errors, &path.child("retention"), &prune["retention"]);
+    let (ceiling, ceiling_path) = (&prune["ceiling"], path.child("ceiling"));
+    if !ceiling.is_null() {
+        super::check_ceiling(errors, &ceiling_path.child("keepAtMost"), text(&ceiling["keepAtMost"]));
+    }
+    if ceiling["allNamespaces"] == true {
+        super::require_system_namespace(errors, &ceiling_path.child("allNamespaces"), maintenance);
+    }
     if !prune["cluster"].is_null() {
         super::require_system_namespace(errors, &path.child("cluster"), maintenance);
     }

@@ -47,6 +47,9 @@ fn validate(errors: &mut Errors, path: &Path, schedule: &Value) {
     super::restore::check_rehearsal(errors, &path.child("rehearsal"), schedule);
     super::check_schedule(errors, path, spec);
     super::check_retention(errors, &path.child("retention"), &spec["retention"]);
+    if let Some(ceiling) = spec["keepAtMost"].as_str() {
+        super::check_ceiling(errors, &path.child("keepAtMost"), ceiling);
+    }
     let budget = &spec["protection"]["rehearsalBudget"];
     if !budget.is_null()
         && !Quantity::from_value(budget).is_ok_and(|budget| budget.value() >= MIN_BUDGET_BYTES)

@@ -229,6 +229,12 @@ fn check_retention(errors: &mut Errors, path: &Path, retention: &Value) {
     }
 }
 
+fn check_ceiling(errors: &mut Errors, path: &Path, ceiling: &str) {
+    if stead_api::backup::ceiling::parse(ceiling).is_none() {
+        errors.add(FieldError::invalid(path, ceiling, stead_api::backup::ceiling::FORMAT));
+    }
+}
+
 fn phase(object: &Value) -> Value {
     object["status"]["phase"].as_str().unwrap_or("Pending").into()
 }

@@ -194,7 +194,7 @@ pub(super) async fn complete(
     Ok(status)
 }
 
-async fn submit(
+pub(crate) async fn submit(
     session: &Session,
     spec: &BackupMaintenanceSpec,
     annotations: &Value,
@@ -211,16 +211,21 @@ async fn submit(
     let object =
         json!({"apiVersion": API_VERSION, "kind": "BackupMaintenance", "metadata": metadata, "spec": spec});
     let created = session.create(object).await?;
+    let status = follow(session, &created).await?;
+    if spec.is_query() || status.reason.as_deref() == Some(storage_plan::backup::maintenance::REFUSED) {
+        // The object records no change, and expires if the user may not delete it.
+        let _ = session.delete(&created).await;
+    }
+    Ok(status)
+}
+
+/// Shows the progress of a BackupMaintenance, and returns its final status.
+pub(crate) async fn follow(session: &Session, run: &Value) -> Result<BackupMaintenanceStatus> {
     let check = |object: &Value| match serde_json::from_value::<BackupMaintenance>(object.clone()) {
         Ok(BackupMaintenance { status, .. }) if !status.phase.is_finished() => {
             ControlFlow::Continue(status.progress.map_or(status.message, |progress| progress.to_string()))
         }
         finished => ControlFlow::Break(finished),
     };
-    let status = session.follow(&created, check).await??.status;
-    if spec.is_query() || status.reason.as_deref() == Some(storage_plan::backup::maintenance::REFUSED) {
-        // The object records no change, and expires if the user may not delete it.
-        let _ = session.delete(&created).await;
-    }
-    Ok(status)
+    Ok(session.follow(run, check).await??.status)
 }

@@ -28,6 +28,7 @@ pub(super) fn format_list(rows: &[Row], format: Option<Format>) -> String {
             "id": backup.id, "time": backup.time, "node": backup.node, "contents": backup.contents,
             "size": backup.size, "added": backup.added, "missing": backup.missing, "skipped": backup.skipped,
             "repository": repository, "cluster": session(backup), "namespace": backup.namespace,
+            "expires": backup.expires, "keptBecause": backup.kept_because,
         })
     };
     let values = || rows.iter().map(value).collect::<Value>();
@@ -54,21 +55,36 @@ fn contents(backup: &ListedBackup) -> String {
     text
 }
 
+fn format_time(text: &str) -> String {
+    let time = apimachinery::time::parse(text).unwrap_or_default();
+    stead_console::local_times(&time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
+}
+
+/// Only a running cluster that has the repository knows its schedules.
+fn expiry(backup: &ListedBackup) -> String {
+    match (&backup.expires, &backup.kept_because) {
+        (Some(time), _) => format_time(time),
+        (None, Some(reason)) => format!("never: {reason}"),
+        (None, None) => "unknown without its cluster".to_owned(),
+    }
+}
+
 fn table(rows: &[Row]) -> String {
     let line = |(repository, backup): &Row| {
-        let time = apimachinery::time::parse(&backup.time).unwrap_or_default();
         vec![
             backup.id.clone(),
-            stead_console::local_times(&time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()),
+            format_time(&backup.time),
             backup.node.clone(),
             format_bytes(backup.size),
-            format_bytes(backup.added),
+            // Every backup adds something, so this one's record is lost.
+            if backup.added == 0 { "unknown".to_owned() } else { format_bytes(backup.added) },
             repository.clone(),
             session(backup).to_owned(),
+            expiry(backup),
             contents(backup),
         ]
     };
-    let header = ["BACKUP", "TIME", "NODE", "SIZE", "NEW", "REPOSITORY", "CLUSTER", "CONTENTS"];
+    let header = ["BACKUP", "TIME", "NODE", "SIZE", "NEW", "REPOSITORY", "CLUSTER", "EXPIRES", "CONTENTS"];
     let mut lines: Vec<_> =
         std::iter::once(header.map(str::to_owned).to_vec()).chain(rows.iter().map(line)).collect();
     for (column, title) in header.into_iter().enumerate().rev() {

@@ -2,6 +2,7 @@
 //! copies.
 
 mod also_to;
+mod ceiling;
 mod recovery;
 mod report;
 pub(super) mod repository;
@@ -71,6 +72,8 @@ pub struct Protect {
     /// half of that for a remote repository)
     #[arg(long, value_name = "SIZE", value_parser = parse_budget)]
     rehearsal_budget: Option<String>,
+    #[command(flatten)]
+    ceiling: ceiling::CeilingArgs,
     /// Start a new repository if the configured one has disappeared
     #[arg(long, conflicts_with = "remove")]
     init: bool,
@@ -133,6 +136,7 @@ impl Protect {
             .cloned()
             .unwrap_or_else(|| new_schedule(name, &session.namespace, is_cluster));
         self.update(world, &mut schedule)?;
+        let removes_copies = self.ceiling.update(&mut schedule, existing.as_deref());
         if let Some(format) = &self.output {
             return print_objects(session, schedule, format).await;
         }
@@ -146,11 +150,14 @@ impl Protect {
         let expected: Vec<_> = (workloads.iter().map(|one| (one.namespace(), one.reference())))
             .chain(resources.filter(|(ns, resource)| selects(&schedule, ns, *resource)))
             .collect();
+        if removes_copies {
+            ceiling::confirm(session, &schedule, Consent::from_yes(self.yes || self.is_dry_run())).await?;
+        }
         if self.is_dry_run() {
             return Ok(());
         }
-        // The plan only adds copies, so a script needs no confirmation.
-        let is_confirmed = self.yes || !stead_console::can_ask(&session.out);
+        // The rest of the plan only adds copies, so a script needs no confirmation.
+        let is_confirmed = removes_copies || self.yes || !stead_console::can_ask(&session.out);
         gate(&session.out, &ChangePlan::default(), Consent::from_yes(is_confirmed))?;
         let saved = self.save(session, env, schedule).await?;
         let listed = match repository::check(session, &saved).await {
@@ -172,10 +179,10 @@ impl Protect {
             backup = Some(start_backup(session, &saved, has_backups).await?);
         }
         report_outcome(session, &saved, &expected, backup.as_ref()).await?;
-        match &backup {
-            Some(backup) => session.await_second_copy(backup).await,
-            None => Ok(()),
+        if let Some(backup) = &backup {
+            session.await_second_copy(backup).await?;
         }
+        if removes_copies { ceiling::wait(session, &saved).await } else { Ok(()) }
     }
 
     /// Applies the arguments to a schedule. Its other settings stay as the user has changed them.

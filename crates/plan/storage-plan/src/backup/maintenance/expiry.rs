@@ -31,10 +31,19 @@ pub struct Candidate {
     pub is_stamped: bool,
     /// Whether a clone with the same cluster ID made it.
     pub is_diverged: bool,
+    /// Whether it is a [remnant](super::remnant). It then has the scope of the backup that it has replaced.
+    pub is_remnant: bool,
     /// The names of the volumes whose absence makes it partial.
     pub missing: Vec<String>,
     /// The copies that it holds.
     pub volumes: Vec<StoredVolume>,
+}
+
+impl Candidate {
+    /// Returns whether it has all data of its scope.
+    fn is_complete(&self) -> bool {
+        self.missing.is_empty() && !self.is_remnant
+    }
 }
 
 /// The fate of a backup.
@@ -75,6 +84,7 @@ pub fn decide(
 ) -> Result<Vec<Verdict>, Refusal> {
     let backups = oldest_first;
     let is_system = namespace == SYSTEM_NAMESPACE;
+    let own = cluster;
     let cluster = if is_system { spec.cluster.as_deref().unwrap_or(cluster) } else { cluster };
     let schedule = spec.schedule.as_ref().map(|name| format!("{namespace}/{name}"));
     let mut verdicts = vec![Verdict::Ignore; backups.len()];
@@ -98,11 +108,12 @@ pub fn decide(
         let remains = |other: &usize| {
             let verdict = &verdicts[*other];
             let other = &backups[*other];
-            other.missing.is_empty()
+            other.is_complete()
                 && *verdict == Verdict::Keep
                 && (!other.is_diverged || backups[index].is_diverged)
         };
-        if backups[index].missing.is_empty() && !scopes[&backups[index].namespace].iter().any(remains) {
+        let is_last = backups[index].is_complete() && !scopes[&backups[index].namespace].iter().any(remains);
+        if is_last && !is_superseded(backups, index, own) {
             return Err(Refusal::LastComplete(id.clone()));
         }
     }
@@ -125,9 +136,18 @@ pub fn decide(
     Ok(verdicts)
 }
 
+/// Returns whether a backup is another cluster's, and a later complete one of the cluster `own` follows it. Otherwise
+/// the last backup of a cluster that a disaster recovery has replaced could never be removed.
+fn is_superseded(oldest_first: &[Candidate], index: usize, own: &str) -> bool {
+    let is_own = |backup: &Candidate| backup.cluster.as_deref().unwrap_or(UNKNOWN_CLUSTER) == own;
+    let mut later = oldest_first[index..].iter();
+    !is_own(&oldest_first[index])
+        && later.any(|other| is_own(other) && other.is_complete() && other.namespace.is_none())
+}
+
 /// If two clusters with one ID write to the repository, returns the backups that may belong to the other one too.
 /// They include one later backup, which shows every later prune on either side where the shared ones end.
-fn shared_with_clone(oldest_first: &[Candidate], cluster: &str) -> Vec<usize> {
+pub(crate) fn shared_with_clone(oldest_first: &[Candidate], cluster: &str) -> Vec<usize> {
     let all =
         || oldest_first.iter().enumerate().filter(|(_, backup)| backup.cluster.as_deref() == Some(cluster));
     let mut shared = Vec::new();
@@ -147,18 +167,22 @@ fn shared_with_clone(oldest_first: &[Candidate], cluster: &str) -> Vec<usize> {
 
 /// Applies the policy to all backups, to the complete ones, and to those that are complete for each existing group.
 fn expire(newest_first: &[&Candidate], retention: &Retention) -> Vec<Verdict> {
-    let Some(newest) = newest_first.first() else { return Vec::new() };
-    let all: Vec<usize> = (0..newest_first.len()).collect();
+    // A remnant displaces no backup, and stays only for its data.
+    let all: Vec<usize> = (0..newest_first.len()).filter(|index| !newest_first[*index].is_remnant).collect();
+    let newest = all.first().map(|index| newest_first[*index]);
     let complete = all.iter().copied().filter(|index| newest_first[*index].missing.is_empty()).collect();
     // Groups change over time, so each is represented by its members.
-    let existing = newest.volumes.iter().map(StoredVolume::label).chain(newest.missing.iter().cloned());
+    let existing = (newest.into_iter()).flat_map(|newest| {
+        newest.volumes.iter().map(StoredVolume::label).chain(newest.missing.iter().cloned())
+    });
     let mut by_member: BTreeMap<String, Vec<usize>> = existing.map(|label| (label, Vec::new())).collect();
-    for (index, backup) in newest_first.iter().enumerate() {
-        for volume in backup.volumes.iter().filter(|volume| !volume.is_group_partial) {
+    for &index in &all {
+        for volume in newest_first[index].volumes.iter().filter(|volume| !volume.is_group_partial) {
             by_member.entry(volume.label()).and_modify(|indices| indices.push(index));
         }
     }
-    let mut series: Vec<_> = newest_first.iter().map(|backup| (&*backup.volumes, false)).collect();
+    let mut series: Vec<_> =
+        newest_first.iter().map(|backup| (&*backup.volumes, retention.is_empty())).collect();
     for indices in by_member.into_values().chain([all, complete]) {
         let backups = || indices.iter().map(|index| newest_first[*index]);
         let times: Vec<Timestamp> = backups().map(|backup| backup.time).collect();
@@ -212,6 +236,7 @@ mod tests {
 
     /// Each word is a backup with one letter per PVC, in upper case if it is missing. `x` and `y` form a group, and `e`
     /// is ephemeral. The volumes are blank with `0`, recreated with `+`, and restored from the first backup with `<`.
+    /// With `*`, it is a remnant.
     fn candidate((index, word): (i64, &str)) -> Candidate {
         let time = Timestamp::from_second(index).unwrap();
         let fork = word.contains('<').then(|| Version::default().fork(Timestamp::from_second(2).unwrap()));
@@ -231,6 +256,7 @@ mod tests {
                 .matches(char::is_uppercase)
                 .map(|name| format!("/{}", name.to_lowercase()))
                 .collect(),
+            is_remnant: word.contains('*'),
             volumes: word.chars().filter(char::is_ascii_lowercase).map(volume).collect(),
             ..Candidate::default()
         }
@@ -249,6 +275,11 @@ mod tests {
             ("a a a+ a+", 1, None, ".N.k"),
             ("a a0 a0", 1, None, "N.k"),
             ("a a a< a<", 1, None, ".N.k"),
+            ("ab ab b* a a", 2, None, "..Nkk"),
+            ("a b* a", 2, None, "kNk"),
+            ("b* ab", 1, None, ".k"),
+            ("b*", 1, None, "N"),
+            ("b*", 1, Some("0"), "."),
         ] {
             let candidates: Vec<_> = (0..).zip(backups.split(' ')).map(candidate).collect();
             let spec = json!({"retention": {"keepLast": keep_last}, "remove": Vec::from_iter(remove)});
@@ -329,6 +360,10 @@ mod tests {
         let remove = |ids: &[&str]| prune("ccpon", SYSTEM_NAMESPACE, &json!({"remove": ids}));
         assert_eq!(remove(&["1", "2"]).unwrap(), "c..on");
         assert_eq!(remove(&["0", "1"]), Err(Refusal::LastComplete("1".to_owned())));
+        let of_other =
+            |backups| prune(backups, SYSTEM_NAMESPACE, &json!({"cluster": "other", "remove": ["1"]}));
+        assert_eq!(of_other("coc").unwrap(), "c.c");
+        assert_eq!(of_other("cop"), Err(Refusal::LastComplete("1".to_owned())));
         assert_eq!(remove(&["3"]), Err(Refusal::NotFound("3".to_owned())));
         assert_eq!(remove(&[""]), Err(Refusal::NotFound(String::new())));
     }

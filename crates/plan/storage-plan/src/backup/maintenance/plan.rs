@@ -236,7 +236,9 @@ fn successors<'w>(
     let series = move |run: &'w BackupMaintenance| {
         let spec = &run.spec;
         let copy = spec.copy.as_ref().map(|copy| (name_of(world, namespace, &copy.to), &copy.schedule));
-        let operation = (spec.verify.is_some(), spec.password.is_some(), &spec.recover, copy);
+        let ceiling =
+            spec.prune.as_ref().and_then(|prune| prune.ceiling.as_ref()).map(|ceiling| ceiling.nodes);
+        let operation = (spec.verify.is_some(), spec.password.is_some(), &spec.recover, copy, ceiling);
         (name_of(world, namespace, &spec.repository), operation)
     };
     world.backup_maintenances.in_namespace(namespace).map(|run| &**run).filter(move |run| {

@@ -95,6 +95,8 @@ pub(super) enum Ranges {
 pub(super) struct State {
     pub(super) objects: BTreeMap<String, Vec<u8>>,
     pub(super) ranges: Ranges,
+    /// The version that the responses to writes name.
+    pub(super) version: Option<&'static str>,
     /// The response to all requests.
     pub(super) failure: Option<Response>,
     pub(super) refusals: Vec<&'static str>,
@@ -124,7 +126,8 @@ impl State {
             // Google Cloud Storage has no DeleteObjects.
             _ => return error(501, "NotImplemented"),
         }
-        (200, String::new(), Vec::new())
+        let version = self.version.map(|version| format!("x-amz-version-id: {version}\r\n"));
+        (200, version.unwrap_or_default(), Vec::new())
     }
 
     /// Returns one object per page.

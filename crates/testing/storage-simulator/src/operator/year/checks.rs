@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use explain::status::{Category, Finding, Status};
+use jiff::Timestamp;
 use volumes::TrashedVolume;
 
-use super::{DAY, Operator, SNAPSHOTS_PER_DAY, Year};
+use super::{DAY, Operator, SNAPSHOTS_PER_DAY, Year, ceiling};
 use crate::disk::{Role, Write};
 use crate::report::Rule;
 use crate::script::{NODES, Set};
@@ -36,6 +37,10 @@ pub(super) struct Seen {
     deletions: Vec<(Set, Write)>,
     /// The last write that a kind of copy has had of each generation.
     newest: BTreeMap<(Set, usize, Kind), Write>,
+    /// The time at which each of those writes was first seen in that kind of copy.
+    copied_at: BTreeMap<(Set, Kind, Write), Timestamp>,
+    /// The time up to which the user has confirmed the clock for a ceiling.
+    pub(super) confirmed: Option<Timestamp>,
     /// The last write of each set when its latest backup became due.
     due: BTreeMap<Set, Write>,
 }
@@ -76,11 +81,12 @@ impl Year<'_> {
         copies.map(|copy| copy.last).collect()
     }
 
-    fn fail(&self, rule: Rule, message: String) {
+    pub(super) fn fail(&self, rule: Rule, message: String) {
         self.operator.sim.check(Err((rule, message)));
     }
 
     /// Checks that the newest copy of each kind is only ever replaced by a newer one, also after a PVC's deletion.
+    /// A ceiling may remove it after 30 confirmed days, unless it is the last backup of an existing set.
     pub(super) fn check_last_copies(&mut self) {
         let mut newest = BTreeMap::new();
         for (set, kind) in Set::UNGROUPED.into_iter().flat_map(|set| Kind::ALL.map(|kind| (set, kind))) {
@@ -92,8 +98,14 @@ impl Year<'_> {
                 }
             }
         }
-        for (key @ (set, _, kind), before) in &self.seen.newest {
-            if newest.get(key).is_none_or(|now| now < before) {
+        for ((set, _, kind), write) in &newest {
+            self.seen.copied_at.entry((*set, *kind, *write)).or_insert_with(Timestamp::now);
+        }
+        for (key @ (set, generation, kind), before) in &self.seen.newest {
+            let is_needed = *kind != Kind::Snapshot && *generation == self.seen.current_generation(*set);
+            let has_expired =
+                ceiling::may_expire(self.seen.copied_at[&(*set, *kind, *before)], self.seen.confirmed);
+            if newest.get(key).is_none_or(|now| now < before) && (is_needed || !has_expired) {
                 self.fail(Rule::Destroyed, format!("no {kind:?} of {set:?} has write {before} any more"));
             }
         }
@@ -120,9 +132,9 @@ impl Year<'_> {
         has_room
     }
 
-    async fn status(&self) -> Status {
+    pub(super) async fn status(&self) -> Status {
         let world = self.operator.cache().await.snapshot();
-        let mut status = explain::status::evaluate(&world, &[], None, jiff::Timestamp::now());
+        let mut status = explain::status::evaluate(&world, &[], None, Timestamp::now());
         status.findings.retain(|finding| finding.category != Category::Advice);
         status
     }
