@@ -106,7 +106,7 @@ fn survive_outages(stead: &Stead, near: &Path, far: &Path) {
     let (only_near, output) = back_up(stead, "near");
     assert_contains(&output, "do not have the same backups yet");
     let found = findings(stead, "");
-    assert!(found.iter().any(|one| one.starts_with("broken") && one.contains("far")), "{found:?}");
+    assert!(found.iter().any(|one| one.starts_with("broken backupmaintenance/protect-copy-")), "{found:?}");
     set_mounted(near, false);
     set_mounted(far, true);
     assert_contains(
