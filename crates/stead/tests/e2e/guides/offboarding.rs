@@ -11,11 +11,12 @@ const WITH_KEY: &str =
 #[test]
 #[ignore = "needs root, image timescaledb-ha"]
 fn copied_kubeconfigs_passwords_and_tls_key_are_refused_after_the_checklist() {
-    let guide = Guide::open("security/offboarding.md");
     let stead = Stead::start("guide-offboarding", &["timescaledb-ha"]);
+    let on_server = format!("stead --data-dir '{}' certificate", stead.dir().display());
+    let guide = Guide::open("security/offboarding.md").replace("stead certificate", &on_server);
     stead.run("new postgres shop --replicas 2 --memory 256Mi --apply");
     stead.run("rollout status sts/shop --timeout=5m");
-    guide.shell(&stead, "stead user add ann --role admin -n default > ann; cp $KUBECONFIG admin");
+    guide.shell(&stead, "stead user add ann --role admin -n default > ann; cp \"$KUBECONFIG\" admin");
     stead.run(&format!("exec shop-0 -c postgres -- sh -c '{COPY_KEY}'"));
     let [app, admin] =
         ["", "--admin"].map(|flag| stead.run(&format!("connect shop --url --internal {flag}")));

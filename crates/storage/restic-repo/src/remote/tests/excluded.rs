@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::FileExt;
 
-use fs_tree::Listing;
+use fs_tree::{Btrfs, Listing};
 
 use super::*;
 
@@ -15,6 +15,16 @@ pub(super) fn unless_marked(listing: &mut Listing, paths: &[String]) -> Excluded
     }
     paths.iter().for_each(|path| listing.remove(path.as_ref()));
     Ok(Vec::new())
+}
+
+/// On btrfs, the freeze only takes a snapshot, which is listed afterwards.
+fn tracked(file_system: &str) -> Fixture {
+    let mut fixture = Fixture::new(file_system);
+    if file_system != "btrfs" {
+        return fixture.tracked();
+    }
+    fixture.tracker = Arc::new(Btrfs::open(&fixture.path(""), &fixture.dir.join("state")).unwrap());
+    fixture
 }
 
 /// Backs up without `cache`, and runs a script between the live pass and the freeze.
@@ -38,7 +48,7 @@ fn back_up_excluding(fixture: &Fixture, script: &str) -> (Backup, Excluded) {
 #[ignore = "needs root"]
 fn files_that_are_included_again_have_the_writes_of_the_meantime() {
     for file_system in ["ext4", "btrfs"] {
-        let fixture = Fixture::new(file_system).tracked();
+        let fixture = tracked(file_system);
         shell(
             &fixture.path(""),
             "mkdir -p cache/deep; echo 1 | tee row cache-2 cache/deep/small; ln row cache/link",
@@ -59,7 +69,7 @@ fn files_that_are_included_again_have_the_writes_of_the_meantime() {
 #[ignore = "needs root"]
 fn listing_of_the_freeze_decides_what_is_excluded() {
     for file_system in ["ext4", "btrfs"] {
-        let fixture = Fixture::new(file_system).tracked();
+        let fixture = tracked(file_system);
         shell(&fixture.path(""), "mkdir -p cache/deep; echo 1 | tee row cache/deep/small");
         fixture.create("cache/large", &noise(2 << 20));
         let (backup, excluded) = back_up_excluding(&fixture, &format!("touch {MARKER}"));
