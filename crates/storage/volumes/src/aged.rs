@@ -133,7 +133,7 @@ mod tests {
         due.retain(|copy| copy.time.as_second() != 20);
         assert_eq!(due.len(), 3, "{due:?}");
         volumes.hold_trashed("held", true).unwrap();
-        assert_eq!(volumes.remove_aged(&due).unwrap(), ["twice"]);
+        assert_eq!(volumes.remove_aged(&due).unwrap(), ["twice@10"]);
         let left = volumes.aged_copies().unwrap();
         let kinds = Vec::from_iter(left.iter().map(|copy| (&*copy.name, copy.kind)));
         assert_eq!(

@@ -12,6 +12,7 @@ struct Run {
     result: Value,
     /// The `before` of each operation on the repository.
     cutoffs: Vec<Timestamp>,
+    revision: u64,
 }
 
 impl Run {
@@ -24,7 +25,7 @@ impl Run {
             json!({"kind": "BackupRepository", "metadata": {"name": "r"}, "status": {"initialized": true}}),
         ];
         let result = json!({"phase": "Completed", "ceiling": {"oldest": days_ago(20)}});
-        let mut run = Self { objects, now: days_ago(0), result, cutoffs: Vec::new() };
+        let mut run = Self { objects, now: days_ago(0), result, cutoffs: Vec::new(), revision: 0 };
         run.advance(1);
         run
     }
@@ -33,6 +34,7 @@ impl Run {
     fn advance(&mut self, hours: i64) {
         let end = self.now + SignedDuration::from_hours(hours);
         while self.now < end {
+            assert!(self.revision < 5000, "the planner keeps creating operations");
             let world = world(&self.objects);
             let [own, map] =
                 ["protect", "db"].map(|name| CeilingPlanner.plan(&world, &Key::new("shop", name), self.now));
@@ -48,9 +50,10 @@ impl Run {
             Action::Create(mut run) => {
                 let before = run["spec"]["prune"]["ceiling"]["before"].as_str().unwrap().parse::<Timestamp>();
                 self.cutoffs.extend(before.ok().filter(|_| run["spec"]["repository"] == "r"));
+                self.revision += 1;
                 run["status"] = self.result.clone();
                 run["status"]["completionTime"] = json!(self.now);
-                run["metadata"]["resourceVersion"] = self.now.as_second().to_string().into();
+                run["metadata"]["resourceVersion"] = self.revision.to_string().into();
                 self.objects.push(run);
             }
             Action::PatchStatus { patch, .. } => merge::apply(&mut self.objects[0], &patch),
