@@ -1,8 +1,8 @@
 //! Applies `spec.keepAtMost` of a BackupSchedule to all copies in its scope.
 //!
 //! A copy is as old as its oldest data, so the logs of a database count ([`logs`]). The planner periodically creates a
-//! BackupMaintenance for each repository ([`backups`]) and one for the nodes ([`snapshots`], [`nodes`]), and derives the
-//! [`findings`] from their results.
+//! BackupMaintenance for each repository ([`backups`]) and one for the nodes ([`snapshots`], [`nodes`]), and derives
+//! the [`findings`] from their results.
 //!
 //! **Invariant: a copy is removed only after the leader has seen its time pass** ([`clock`]), **and one that remains
 //! beyond the ceiling is a finding.**

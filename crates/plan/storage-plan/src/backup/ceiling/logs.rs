@@ -12,8 +12,9 @@ use serde_json::json;
 
 use super::{Ceiling, Tally, clock, interval, is_enforced, parse};
 
-/// The key with the longest time that the log may span, and the time before which it must have nothing, both in seconds.
-/// The database's own clock therefore expires nothing. Manifests do not set the key, so applying one changes nothing.
+/// The key with the longest time that the log may span, and the time before which it must have nothing, both in
+/// seconds. The database's own clock therefore expires nothing. Manifests do not set the key, so applying one changes
+/// nothing.
 pub const KEY: &str = "stead-keep-at-most";
 const NAME_LABEL: &str = "app.kubernetes.io/name";
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
