@@ -69,7 +69,7 @@ fn lacks_backup(catalog: &Catalog<'_>, claim: &PersistentVolumeClaim) -> bool {
 
 fn in_use_since(world: &World, claim: &PersistentVolumeClaim) -> Option<Timestamp> {
     let users = world.pods.mounting(namespace(&claim.metadata), name(&claim.metadata));
-    users.filter_map(|pod| pods::ready_since(pod)).min()
+    users.filter_map(pods::ready_since).min()
 }
 
 /// Returns the time at which a restore has replaced data. Earlier backups would bring back what it has discarded.

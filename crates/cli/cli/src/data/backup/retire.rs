@@ -161,7 +161,7 @@ impl Retirement<'_> {
             match self.session.copy_backups([old, other], true).await {
                 Ok(status) => drop(lacking.insert(other, BTreeSet::from_iter(status.copied))),
                 Err(error) => {
-                    writeln!(self.session.err, "warning: repository {other} does not count: {error}")
+                    writeln!(self.session.err, "warning: repository {other} does not count: {error}");
                 }
             }
         }

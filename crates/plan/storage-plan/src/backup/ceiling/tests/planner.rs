@@ -59,7 +59,7 @@ impl Run {
             Action::PatchStatus { patch, .. } => merge::apply(&mut self.objects[0], &patch),
             Action::Patch { patch, .. } => merge::apply(&mut self.objects[1], &patch),
             Action::Delete { target, .. } => {
-                self.objects.retain(|object| object["metadata"]["name"] != *target.name)
+                self.objects.retain(|object| object["metadata"]["name"] != *target.name);
             }
             other => panic!("{other:?}"),
         }
