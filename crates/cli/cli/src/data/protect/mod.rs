@@ -167,13 +167,7 @@ impl Protect {
                 return Err(error.context("the protection is saved, but its repository cannot be read"));
             }
         };
-        let has_backups = existing.is_some_and(|old| {
-            let is_second_new =
-                saved.spec.also_to.is_some() && (self.init || old.spec.also_to != saved.spec.also_to);
-            old.spec.repository == saved.spec.repository
-                && !is_second_new
-                && old.status.last_successful_time.is_some()
-        });
+        let has_backups = existing.is_some_and(|old| self.keeps_backups(&old, &saved));
         let mut backup = None;
         if !has_backups || listed.is_empty() || !repository::covers(scope, world, &saved, &workloads).await? {
             backup = Some(start_backup(session, &saved, has_backups).await?);
@@ -183,6 +177,14 @@ impl Protect {
             session.await_second_copy(backup).await?;
         }
         if removes_copies { ceiling::wait(session, &saved).await } else { Ok(()) }
+    }
+
+    /// Returns whether a changed schedule has a backup in the same repositories as before.
+    fn keeps_backups(&self, old: &BackupSchedule, new: &BackupSchedule) -> bool {
+        let is_second_new = new.spec.also_to.is_some() && (self.init || old.spec.also_to != new.spec.also_to);
+        old.spec.repository == new.spec.repository
+            && !is_second_new
+            && old.status.last_successful_time.is_some()
     }
 
     /// Applies the arguments to a schedule. Its other settings stay as the user has changed them.
