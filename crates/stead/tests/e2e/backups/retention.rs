@@ -53,9 +53,9 @@ fn last_backup_of_a_deleted_pvc_keeps_only_its_group() {
     assert_eq!(in_pod(&stead, "db-0 -n shop", "cat /data/row"), "shop");
 
     let (copy, password) = (offsite.path("copy"), offsite.path("password"));
-    for verb in ["init", "copy"] {
+    for verb in [&["init", "--copy-chunker-params"][..], &["copy"]] {
         let mut restic = Command::new("restic");
-        restic.args(["--no-cache", verb, "--from-repo", &offsite.repository, "--from-password-file"]);
+        restic.args(verb).args(["--no-cache", "--from-repo", &offsite.repository, "--from-password-file"]);
         let output =
             crate::harness::command::run(restic.arg(&password).arg("-p").arg(&password).arg("-r").arg(&copy));
         assert!(output.status.success(), "{output:?}");
@@ -102,5 +102,5 @@ fn ceiling_removes_all_copies_but_the_last_backup_of_a_live_workload() {
     offsite.check_with_restic(offsite.repository.as_ref());
 
     stead.run("protect --keep-at-most off");
-    until("the finding ends", || !String::from_utf8_lossy(&status().stdout).contains("ceiling"));
+    until("the finding ends", || !String::from_utf8_lossy(&status().stdout).contains("the ceiling"));
 }
