@@ -96,6 +96,12 @@ fn ceiling_removes_all_copies_but_the_last_backup_of_a_live_workload() {
         !status.status.success() && text.contains("it is the last usable backup of default/data-db-0")
     });
     assert_contains(&stead.run("why backupschedule/protect -n kube-system"), "exceeds the ceiling of 15s");
+    stead.run("create rolebinding ada --clusterrole edit --user ada -n kube-system");
+    let explanation = stead.run("why backupschedule/protect -n kube-system --as ada");
+    assert!(
+        explanation.contains("exceeds the ceiling") && !explanation.contains("about to"),
+        "{explanation}"
+    );
     assert_eq!(list(&stead).len(), 1);
     assert!(!stead.run("get groupsnapshots -o name").contains("manual"));
     assert!(!stead.run("volume copies data-db-0 -n shop -o json").contains("trash"));

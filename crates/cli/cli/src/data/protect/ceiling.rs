@@ -50,6 +50,13 @@ impl CeilingArgs {
     }
 }
 
+/// Adds the ceiling to the printed plan, whose retention rules it overrides.
+pub(super) fn print_plan(session: &Session, schedule: &BackupSchedule) {
+    if let Some(limit) = &schedule.spec.keep_at_most {
+        writeln!(session.out, "  a ceiling of {limit} over all copies, whatever the rules above keep");
+    }
+}
+
 /// Shows what the ceiling of a schedule removes and leaves, and returns once the user has confirmed that.
 pub(super) async fn confirm(session: &Session, schedule: &BackupSchedule, consent: Consent) -> Result<()> {
     let limit = schedule.spec.keep_at_most.clone().unwrap_or_default();

@@ -144,6 +144,7 @@ impl Protect {
             .filter(|one| protects(&schedule, *one) && is_candidate(world, *one))
             .collect();
         report::print_plan(scope, world, &schedule, &workloads).await;
+        ceiling::print_plan(session, &schedule);
         report::print_advice(scope, world, &workloads);
         let others = other_data(world, &schedule);
         let resources = others.iter().filter_map(|data| Some((data.namespace(), data.workload()?)));

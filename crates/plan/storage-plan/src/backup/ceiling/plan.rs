@@ -30,7 +30,8 @@ impl Planner for CeilingPlanner {
     }
 
     fn acts_on(&self) -> &'static [KindName] {
-        &[(API_VERSION, "BackupSchedule")]
+        // With schedules here, `stead status` would report each routine write as a step that has not been taken.
+        &[(API_VERSION, "BackupMaintenance")]
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
