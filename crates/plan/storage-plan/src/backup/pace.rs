@@ -6,6 +6,7 @@ use apimachinery::schedule::Schedule;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 use plan_core::World;
+use plan_core::objects::annotation;
 
 use super::schedule::is_dated_ahead;
 use super::{Backup, BackupSchedule, Phase};
@@ -15,6 +16,8 @@ use crate::clock::is_future;
 pub const HOURLY: &str = "15 * * * *";
 /// The times of the maintenance, and the schedule that earlier releases gave a protection.
 pub const NIGHTLY: &str = "15 3 * * *";
+/// The annotation of a Backup that `stead protect` has started. It may repair a repository, or be the first in one.
+pub const REQUESTED: &str = "stead.dev/requested";
 /// The time between the starts of two backups, as a multiple of their duration.
 const SPACING: i32 = 10;
 /// The longest such time. The next full hour then follows within a day.
@@ -76,6 +79,7 @@ pub fn is_followed(
 ) -> bool {
     // A time that was recorded while the clock was far ahead must not stop the maintenance until then.
     let last = last.filter(|last| is_paced(schedule) && !is_future(*last, now));
+    let last = last.filter(|_| annotation(&backup.metadata, REQUESTED).is_none());
     let nightly = Schedule::parse(NIGHTLY, schedule.spec.time_zone.as_deref());
     match (last, &backup.status.start_time, nightly) {
         (Some(last), Some(started), Ok(nightly)) => nightly.latest(last, started.0).is_some(),

@@ -425,7 +425,9 @@ async fn start_backup(session: &Session, schedule: &BackupSchedule, has_backups:
         return Ok(to_value(&**first));
     }
     let suffix = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S-%3f").to_string();
-    session.create(scheduled_backup(schedule, &suffix)).await
+    let mut backup = scheduled_backup(schedule, &suffix);
+    backup["metadata"]["annotations"][pace::REQUESTED] = "true".into();
+    session.create(backup).await
 }
 
 /// Prints the copies that the workloads get, and follows the backup to its end. The other copies do not depend on it.

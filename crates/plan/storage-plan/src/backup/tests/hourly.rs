@@ -9,6 +9,13 @@ fn backups_are_hourly_and_maintenance_is_nightly() {
     run.maintenances = 0;
     assert_eq!(run.advance(48 * 60).split(' ').count(), 48);
     assert_eq!(run.maintenances, 4, "two verifications and two prunes");
+
+    let mut requested = scheduled_backup(run.world.backup_schedules.get("shop", "protect").unwrap(), "now");
+    requested["metadata"]["annotations"][pace::REQUESTED] = "true".into();
+    run.execute(Action::Create(requested));
+    run.load();
+    run.advance(1);
+    assert_eq!(run.maintenances, 6);
 }
 
 #[test]
