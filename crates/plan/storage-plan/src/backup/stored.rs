@@ -93,9 +93,16 @@ impl StoredVolume {
             || !self.group.is_empty() && (&self.namespace, &self.group) == (&other.namespace, &other.group)
     }
 
-    /// Returns whether this copy makes `other` redundant. A recreated PVC is another volume, unless it was restored
-    /// from `other`.
+    /// Returns whether this copy makes `other` redundant, and excludes no path that `other` has.
     pub fn covers(&self, other: &Self) -> bool {
+        let is_excluded_there =
+            |path: &String| excluded_paths::contains(&other.excluded_paths, path.as_bytes());
+        self.supersedes(other) && self.excluded_paths.iter().all(is_excluded_there)
+    }
+
+    /// Returns whether `other` may expire in favour of this copy. A recreated PVC is another volume, unless it was
+    /// restored from `other`. The user wants no backup of an excluded path, so its last one expires too.
+    fn supersedes(&self, other: &Self) -> bool {
         let is_restored = || {
             let has_fork = self.version.lineage.0.iter().any(|fork| fork.from == other.version.time);
             (has_fork || !self.version.is_compared_by_time(&other.version)) && self.label() == other.label()
@@ -104,10 +111,6 @@ impl StoredVolume {
             && compare(&self.version, &other.version).covers()
             && (!self.is_group_partial || other.is_group_partial)
             && (!self.is_blank || other.is_blank)
-            && self
-                .excluded_paths
-                .iter()
-                .all(|path| excluded_paths::contains(&other.excluded_paths, path.as_bytes()))
     }
 
     /// Returns a gap for each excluded path.
@@ -150,7 +153,8 @@ pub fn irreplaceable<'v>(series: &[(&'v [StoredVolume], bool)]) -> Vec<Vec<&'v S
         series.iter().filter(|entry| entry.1).flat_map(|entry| entry.0).collect();
     let needed = |&(volumes, is_kept): &(&'v [StoredVolume], bool)| {
         let at_risk = volumes.iter().filter(|volume| !is_kept && !volume.is_ephemeral);
-        let needed: Vec<_> = at_risk.filter(|volume| !kept.iter().any(|copy| copy.covers(volume))).collect();
+        let needed: Vec<_> =
+            at_risk.filter(|volume| !kept.iter().any(|copy| copy.supersedes(volume))).collect();
         if !needed.is_empty() {
             kept.extend(volumes);
         }
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_without_a_path_does_not_replace_the_last_one_that_has_it() {
+    fn excluded_path_keeps_no_backup_from_expiring() {
         let copy = |second, paths: &str| StoredVolume {
             version: Version { time: jiff::Timestamp::from_second(second).unwrap(), ..Version::default() },
             excluded_paths: excluded_paths::parse(paths).unwrap(),
@@ -250,7 +254,11 @@ mod tests {
         let copies =
             [copy(5, "a"), copy(4, "a,b"), copy(3, "a/x"), copy(2, ""), copy(1, "")].map(|copy| [copy]);
         let series = Vec::from_iter(copies.iter().enumerate().map(|(index, copy)| (&copy[..], index == 0)));
-        assert_eq!(Vec::from_iter(irreplaceable(&series).iter().map(Vec::len)), [0, 0, 1, 1, 0]);
+        assert_eq!(Vec::from_iter(irreplaceable(&series).iter().map(Vec::len)), [0; 5]);
+        assert_eq!(
+            copies.each_ref().map(|[other]| copies[0][0].covers(other)),
+            [true, true, false, false, false]
+        );
     }
 
     #[test]

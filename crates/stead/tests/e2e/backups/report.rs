@@ -39,7 +39,7 @@ fn new_workload_is_backed_up_and_each_has_its_own_results() {
     wait_for_maintenance(&stead);
 
     // Its copy never becomes Ready.
-    let probe = "readinessProbe: {exec: {command: [grep, -q, default, /run/secrets/kubernetes.io/serviceaccount/namespace]}, \
+    let probe = "readinessProbe: {exec: {command: [grep, -q, default, /var/run/secrets/kubernetes.io/serviceaccount/namespace]}, \
         periodSeconds: 1}, volumeMounts";
     stead.apply(&SET.replace("db", "web").replace("volumeMounts", probe));
     until("the new workload has a backup", || {

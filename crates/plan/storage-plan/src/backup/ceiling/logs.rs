@@ -11,6 +11,7 @@ use plan_core::{Action, World};
 use serde_json::json;
 
 use super::{Ceiling, Tally, clock, interval, is_enforced, parse};
+use crate::copies::StoredCopy;
 
 /// The key with the longest time that the log may span, and the time before which it must have nothing, both in
 /// seconds. The database's own clock therefore expires nothing. Manifests do not set the key, so applying one changes
@@ -111,6 +112,23 @@ pub(super) fn oldest_data(
     let Some((log, database)) = Log::of_claim(labels).zip(labels.get(INSTANCE_LABEL)) else { return time };
     let oldest = time.checked_sub(log.span(world, namespace, database).min(allowance(ceiling.limit)));
     oldest.unwrap_or(time)
+}
+
+/// Returns the database whose log is in a copy of a PVC, and the earliest time that this log can have.
+pub fn earliest<'a>(world: &'a World, copy: &'a StoredCopy) -> Option<(&'a str, Timestamp)> {
+    let (ns, time) = (&*copy.namespace, copy.version.time);
+    let claim = world.claims.get(ns, &copy.claim).map(|claim| &claim.metadata);
+    let (log, database) = match claim.and_then(|claim| claim.labels.as_ref()) {
+        Some(labels) => (Log::of_claim(labels)?, labels.get(INSTANCE_LABEL)?.as_str()),
+        None => (Log::Archive, copy.claim.strip_prefix("archive-")?.strip_suffix("-archive-0")?),
+    };
+    let schedules = world.backup_schedules.iter().filter(|one| one.covers(ns) && is_enforced(world, one));
+    let allowances = schedules.filter_map(|one| parse(one.spec.keep_at_most.as_deref()?)).map(allowance);
+    let span = allowances.fold(log.span(world, ns, database), SignedDuration::min);
+    // A restore creates the PVC again, so the age of the namespace is the only limit.
+    let created = world.namespaces.get("", ns).and_then(|found| found.metadata.creation_timestamp.as_ref());
+    let floor = created.map(|created| created.0).filter(|created| *created < time);
+    Some((database, time.checked_sub(span).ok().max(floor)?))
 }
 
 /// Returns the write that makes the key of a database's ConfigMap current.

@@ -57,8 +57,10 @@ pub enum Never {
 
 /// Returns whether a schedule stores its backups in a repository.
 fn writes_to(world: &World, schedule: &BackupSchedule, repository: &BackupRepository) -> bool {
-    let found = resolve_repository(world, namespace(&schedule.metadata), &schedule.spec.repository);
-    found.is_ok_and(|found| found.metadata.name == repository.metadata.name)
+    std::iter::once(&schedule.spec.repository).chain(&schedule.spec.also_to).any(|reference| {
+        let found = resolve_repository(world, namespace(&schedule.metadata), reference);
+        found.is_ok_and(|found| found.metadata.name == repository.metadata.name)
+    })
 }
 
 /// Returns the expiry of each backup in a repository of `cluster`.

@@ -6,9 +6,11 @@ use jiff::Timestamp;
 use jiff::civil::Date;
 use jiff::tz::Offset;
 use plan_core::World;
+use plan_core::workload::WorkloadRef;
 use serde::{Deserialize, Serialize};
 
 use super::month::{self, Counts, Month};
+use crate::backup::ceiling::logs;
 use crate::copies::{Role, StoredCopy};
 
 /// The protection of a namespace or of the cluster over a period.
@@ -47,7 +49,7 @@ pub struct Row {
 /// A snapshot, a backup or any other copy of a PVC.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct OldestCopy {
-    /// The time of its data.
+    /// The time of its data. For a database's log, it is the earliest time that the settings allow.
     pub time: Timestamp,
     /// `node/NAME` or `backuprepository/NAME`.
     pub location: String,
@@ -100,7 +102,8 @@ impl Report {
 
     /// Records a copy. That of a PVC which no row has gets its own.
     pub fn add_copy(&mut self, world: &World, location: &str, copy: &StoredCopy) {
-        if copy.role == Role::Live || copy.claim.is_empty() {
+        let log = logs::earliest(world, copy);
+        if (copy.role == Role::Live && log.is_none()) || copy.claim.is_empty() {
             return;
         }
         let has_claim = |row: &Row| row.namespace == copy.namespace && row.claims.contains(&copy.claim);
@@ -114,8 +117,12 @@ impl Report {
             });
             self.items.sort_by(|a, b| (&a.namespace, &a.workload).cmp(&(&b.namespace, &b.workload)));
         }
-        let time = copy.version.time;
-        for row in self.items.iter_mut().filter(|row| has_claim(row)) {
+        let time = log.map_or(copy.version.time, |(_, earliest)| earliest);
+        // An archive has the past of its database.
+        let database = log.map(|(database, _)| WorkloadRef::StatefulSet(database).argument());
+        let is_database =
+            |row: &Row| row.namespace == copy.namespace && Some(&row.workload) == database.as_ref();
+        for row in self.items.iter_mut().filter(|row| has_claim(row) || is_database(row)) {
             if row.oldest_copy.as_ref().is_none_or(|oldest| time < oldest.time) {
                 row.oldest_copy =
                     Some(OldestCopy { time, location: location.to_owned(), name: copy.name.clone() });

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::backup::record::Counts;
-use crate::backup::record::report::Report;
+use crate::backup::record::report::{Report, Row};
+use crate::copies::{Role, StoredCopy, Version};
 
 const DAY: i64 = 24 * 60;
 
@@ -57,6 +58,25 @@ fn skipped_hours_of_slow_backups_are_not_due() {
     assert!(made < 15, "{made}");
     // The first backup and that of the new volume have no scheduled time.
     assert_eq!((counted.due as usize, counted.made as usize, counted.missed), (made - 2, made, 0));
+}
+
+#[test]
+fn oldest_data_of_a_database_includes_its_archive() {
+    let run = Run::hourly();
+    let row = |workload: &str| Row { namespace: "shop".into(), workload: workload.into(), ..Row::default() };
+    let mut report = Report { items: vec![row("sts/db"), row("sts/web")], ..Report::default() };
+    let copy = StoredCopy {
+        role: Role::Backup,
+        name: "id".into(),
+        volume: "pv".into(),
+        namespace: "shop".into(),
+        claim: "archive-db-archive-0".into(),
+        version: Version { time: run.now, ..Version::default() },
+        deleted_claim: None,
+    };
+    report.add_copy(&run.world, "backuprepository/r", &copy);
+    let days = |row: &Row| Some(run.now.duration_since(row.oldest_copy.as_ref()?.time).as_hours() / 24);
+    assert_eq!(Vec::from_iter(report.items.iter().map(days)), [Some(15), Some(15), None]);
 }
 
 #[test]
