@@ -157,7 +157,7 @@ kind: ConfigMap
 metadata:
   name: postgres-archive
   labels:
-    stead.dev/checksum: sha-dc7bf90c752f
+    stead.dev/checksum: sha-b8b6f42beb6a
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -522,6 +522,7 @@ data:
   agent.py: |
     """Runs beside each server. On the primary, it enables pgbackrest-push.sh, takes base backups and reports problems."""
     import json
+    import math
     import os
     import socket
     import ssl
@@ -538,7 +539,7 @@ data:
     from archive import (AGENT_PORT, CONFIG, NAME, NAMESPACE, URL, Backup, Failure, Stanza, backups, cause, duration, log,
                          stanzas, tls)
     from history import REMOTE, History, gaps, listing, queue
-    from repository import expire
+    from repository import ceiling, expire
 
     SHARED = Path(os.environ["PGHOST"])
     TARGET, PUSH_ERROR = SHARED / "archive-target", SHARED / "archive-error"
@@ -585,6 +586,7 @@ data:
             self.next_attach = self.next_backup = self.next_survey = self.next_check = 0.0
             self.gap_reported_until = self.broken_at = 0.0
             self.backoff = 2
+            self.applied_ceiling = 0.0
 
         def step(self) -> None:
             if (not TARGET.exists() or self.repository != repository) and time.monotonic() > self.next_attach:
@@ -604,6 +606,8 @@ data:
                 self.finish_backup()
             elif TARGET.exists() and time.monotonic() > self.next_backup:
                 self.start_backup()
+            if URL and self.backups and not (self.process or self.clones) and ceiling()[1] > self.applied_ceiling:
+                self.expire_backups()
 
         def attach(self) -> None:
             """Compares the archive with this server. A restarted archive may have lost data."""
@@ -659,8 +663,11 @@ data:
             # A recovery starts from the latest backup, which must not be a clone's
             of_clones = [backup.time for backup in backups(*self.clones) if backup.time < now]
             since = max([now - INTERVAL, self.broken_at, *of_clones])
-            if not any(backup.time > since for backup in self.backups):
-                has_full = any(backup.type == "full" and now - backup.time < FULL_INTERVAL for backup in self.backups)
+            full_age = min((now - backup.time for backup in self.backups if backup.type == "full"), default=math.inf)
+            # A full backup can reach the ceiling only after another has replaced it
+            needs_full = full_age > ceiling()[0] / 3
+            if needs_full or not any(backup.time > since for backup in self.backups):
+                has_full = full_age < FULL_INTERVAL and not needs_full
                 options = [f"--type={'diff' if has_full else 'full'}", *self.history.options(cast(str, self.stanza))]
                 self.output = tempfile.TemporaryFile("w+", errors="replace")
                 self.process = subprocess.Popen(["pgbackrest", "backup", *options], stderr=self.output)
@@ -680,12 +687,16 @@ data:
                 self.backup_error = f"the last base backup failed: {failure}"
                 self.next_backup, self.backoff = time.monotonic() + self.backoff, min(self.backoff * 2, 600)
                 log(self.backup_error)
-            # A bucket has no locks, so only the process that takes backups can safely delete them
             if URL and not self.backup_error:
-                try:
-                    expire(backups(*stanzas(*REMOTE).values()))
-                except Failure as failure:
-                    self.backup_error = f"cannot delete expired backups: {failure}"
+                self.expire_backups()
+
+        def expire_backups(self) -> None:
+            """A bucket has no locks, so only the process that takes backups can safely delete them."""
+            self.applied_ceiling = ceiling()[1]
+            try:
+                expire(backups(*stanzas(*REMOTE).values()))
+            except Failure as failure:
+                self.backup_error = f"cannot delete expired backups: {failure}"
 
         def cancel_backup(self) -> None:
             if self.process:
@@ -767,6 +778,7 @@ data:
         main()
   repository.py: |
     """Runs pgBackRest's TLS server for the argument `read` or `write`, and monitors the archiving for `write` or `s3`."""
+    import math
     import os
     import shutil
     import signal
@@ -783,6 +795,7 @@ data:
                          pgbackrest, remote, stanzas)
 
     ROOT, STATUS = Path("/archive/pgbackrest"), Path("/tmp/status")
+    CEILING = Path("/archive-scripts/stead-keep-at-most")  # `stead protect --keep-at-most` sets this key
     OPTIONS = remote(WRITE_PORT) if URL else []
 
 
@@ -811,17 +824,37 @@ data:
                     shutil.rmtree(directory)
 
 
+    def ceiling() -> tuple[float, float]:
+        """Returns the longest time that the archive may span, and the time before which it must have nothing."""
+        try:
+            span, before = map(int, CEILING.read_text().split())
+            return span, before
+        except (OSError, ValueError):
+            return math.inf, 0
+
+
+    def retained(known: list[Backup]) -> list[Backup]:
+        """Returns the full backups from the last one before the retention period on, as far as the ceiling allows."""
+        kept = [backup for backup in known if backup.type == "full"]
+        start, (_, before) = time.time() - duration("RETENTION"), ceiling()
+        if old := [backup for backup in kept if backup.time < start]:
+            # The stanzas of a database and of its clone overlap in time, and each needs its own full backup
+            last = {backup.stanza: backup for backup in old}
+            first = min([old[-1], *(last[it.stanza] for it in known if it.time >= start and it.stanza in last)])
+            kept = kept[kept.index(first):]
+        # The WAL and the backups that remain need the last full backup of their stanza, however old it is
+        last = {backup.stanza: backup for backup in kept}
+        needed = [last[it.stanza] for it in known if it.time >= before and it.stanza in last]
+        allowed = [*kept[-1:], *needed, *(backup for backup in kept if backup.time >= before)]
+        return kept[kept.index(min(allowed)):] if allowed else []
+
+
     def expire(known: list[Backup]) -> None:
-        """Deletes everything before the last full backup that precedes the retention period."""
-        full = [backup for backup in known if backup.type == "full"]
-        start = time.time() - duration("RETENTION")
-        old = [backup for backup in full if backup.time < start]
-        if not old:
+        """Deletes everything before the full backups that are retained."""
+        kept = retained(known)
+        is_complete = len(kept) == sum(backup.type == "full" for backup in known)
+        if not kept or is_complete and kept[0].time >= time.time() - duration("RETENTION"):
             return
-        # The stanzas of a database and of its clone overlap in time, and each needs its own full backup
-        last = {backup.stanza: backup for backup in old}
-        first = min([old[-1], *(last[it.stanza] for it in known if it.time >= start and it.stanza in last)])
-        kept = full[full.index(first):]
         delete_stanzas_before(min(backup.stanza for backup in kept))
         count = sum(backup.stanza == kept[0].stanza for backup in kept)
         pgbackrest("expire", f"--stanza={kept[0].stanza}", f"--repo1-retention-full={count}", *OPTIONS)
@@ -832,21 +865,24 @@ data:
             return f"there is no base backup yet, because {NAME} has no primary"
         if time.time() - known[-1].time > 2 * duration("BACKUP_INTERVAL") + 60:
             return time.strftime("a base backup is overdue: the last one is from %F %T UTC", time.gmtime(known[-1].time))
+        if (kept := retained(known)) and kept[0].time < ceiling()[1]:
+            return time.strftime("the base backup from %F %T UTC has reached the ceiling of --keep-at-most, but the "
+                                 "remaining WAL needs it", time.gmtime(kept[0].time))
         return None
 
 
     def monitor() -> NoReturn:
         run = str(uuid.uuid4())
         known: list[Backup] = []
-        last_backup = reported = None
+        examined = reported = None
         while True:
             primary, error = (call_primary() if URL else call_primary(repository=run)) or {}, None
             try:
-                if primary.get("backup", []) != last_backup:
+                if (state := (primary.get("backup", []), ceiling())) != examined:
                     known = backups(*stanzas(*OPTIONS).values())
                     if not URL:
                         expire(known)
-                    last_backup = primary.get("backup", [])
+                    examined = state
             except (Failure, OSError) as failure:
                 error = f"cannot {'read the archive' if URL else 'delete expired backups'}: {failure}"
             status = primary.get("problem") or error or overdue(known) or "ok"

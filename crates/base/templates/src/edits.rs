@@ -9,6 +9,8 @@ use sha2::{Digest, Sha256};
 
 /// The label with the checksum of an object as it was generated.
 const CHECKSUM_LABEL: &str = "stead.dev/checksum";
+/// The key that a ceiling adds to the scripts of a database.
+const CEILING_KEY: &str = "stead-keep-at-most";
 const CHECKSUM_BYTES: usize = 6;
 /// The fields of a StatefulSet's spec that `stead new` reads from the cluster, so that changing them is no edit.
 const ADOPTED_FIELDS: [&str; 2] = ["replicas", "volumeClaimTemplates"];
@@ -106,7 +108,7 @@ fn collect(versions: [&Value; 3], path: &str, paths: &mut Vec<String>) {
     if versions.iter().all(|version| version.is_object()) {
         let keys: BTreeSet<_> =
             versions.iter().filter_map(|version| version.as_object()).flat_map(|map| map.keys()).collect();
-        for key in keys.into_iter().filter(|key| *key != MEMBERS) {
+        for key in keys.into_iter().filter(|key| ![MEMBERS, CEILING_KEY].contains(&key.as_str())) {
             collect(versions.map(|version| &version[key]), &format!("{path}.{key}"), paths);
         }
     } else if let [Some(original), Some(live), Some(updated)] = versions.map(by_name) {
@@ -122,4 +124,18 @@ fn by_name(list: &Value) -> Option<Value> {
     let named = items.iter().filter_map(|item| Some((item["name"].as_str()?.to_owned(), item.clone())));
     let named = serde_json::Map::from_iter(named);
     (named.len() == items.len()).then(|| named.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn key_of_a_ceiling_is_no_edit() {
+        let generated = json!({"kind": "ConfigMap", "metadata": {}, "data": {"script": "x"}});
+        let live = json!({"kind": "ConfigMap", "metadata": {}, "data": {"script": "x", "own": "y", CEILING_KEY: "90 1"}});
+        assert_eq!(discarded(&generated, &live, &generated), ["data.own"]);
+    }
 }

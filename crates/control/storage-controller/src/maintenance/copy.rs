@@ -144,6 +144,10 @@ impl Job {
             format_bytes(copied.bytes),
             count(verified.backups)
         );
+        // An attempt that was interrupted may have copied them.
+        if copied.backups.is_empty() {
+            message = format!("{to} has all backups of {from}: verified {} there", count(verified.backups));
+        }
         // Otherwise the source could never be retired if the steps above take longer than its schedule's interval.
         let is_later = |backup: &Backup| self.is_in_scope(backup) && !is_wanted(backup);
         let later = steps.run(|observer| source.copy_to(destination, is_later, observer))?;

@@ -284,6 +284,24 @@ fn a_shared_object_keeps_the_keys_of_other_workloads() {
 }
 
 #[test]
+fn key_of_a_ceiling_is_neither_reverted_nor_a_change() {
+    let map = |value: Option<&str>| {
+        let mut map = object("ConfigMap", "scripts", &Value::Null);
+        map["data"] = json!({"script": "x"});
+        value.into_iter().for_each(|value| map["data"][crate::backup::ceiling::logs::KEY] = value.into());
+        map
+    };
+    for (live, saved) in [(Some("90 2"), Some("90 1")), (Some("90 2"), None), (None, Some("90 1"))] {
+        let (live, saved) = (map(live), map(saved));
+        let world = super::selection::world_with(std::slice::from_ref(&live), |_| true);
+        let selected = Selected { objects: &[], claims: [].into() };
+        let outcome = Reverter::new(&world, &Restore::default(), &selected).revert(&live, &saved);
+        assert!(outcome.reverted.is_none() && outcome.hazard.is_none() && outcome.warnings.is_empty());
+        assert!(!crate::update::record::has_changed(&world, "ns", &saved));
+    }
+}
+
+#[test]
 fn a_fixed_cluster_ip_outside_the_range_or_of_an_existing_service_is_reported() {
     let mut saved = object("Service", "db", &json!({"clusterIP": "10.9.0.5"}));
     let live = object("Service", "db", &json!({"clusterIP": "10.43.0.7"}));

@@ -17,6 +17,7 @@ use super::certificates::is_issued;
 use super::check::Selected;
 use super::hazards::{self, Hazard, SHARED_OBJECT};
 use super::selection::mounted_claims;
+use crate::backup::ceiling::logs;
 use crate::manifests::clean::is_subset;
 use crate::manifests::dependencies::references;
 use crate::manifests::{accounts, addresses, id, kind, remove};
@@ -97,7 +98,9 @@ impl Reverter {
             {
                 return Outcome::default();
             }
-            "Secret" | "ConfigMap" if live["immutable"] != true => return self.revert_keys(live, saved),
+            "Secret" | "ConfigMap" if live["immutable"] != true => {
+                return self.revert_keys(live, &logs::with_key_of(live, saved));
+            }
             "ServiceAccount" if self.is_undo => {
                 reverted = saved.clone();
                 reverted["metadata"] = live["metadata"].clone();

@@ -21,6 +21,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 use super::saved::{self, SavedObjects};
+use crate::backup::ceiling::logs;
 use crate::group::GroupSnapshot;
 use crate::manifests::kind;
 use crate::restore::adapt::UNDO_TYPE;
@@ -181,6 +182,7 @@ pub fn has_changed(world: &World, namespace: &str, recorded: &Value) -> bool {
             !is_same_version(&live["spec"]["template"], &recorded["spec"]["template"])
                 || has_other_members(&live, recorded)
         } else {
+            let recorded = logs::with_key_of(&live, recorded);
             ["/data", "/binaryData", "/spec/jobTemplate"]
                 .iter()
                 .any(|field| live.pointer(field) != recorded.pointer(field))

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::baseline;
+use crate::backup::ceiling::logs;
 use crate::group;
 use crate::manifests::dependencies::{is_namespace_default, references};
 use crate::manifests::{id, kind, remove};
@@ -113,7 +114,7 @@ pub(super) fn configuration(world: &World, workload: Workload<'_>, revision: &Re
 fn without_state(mut object: Value) -> Value {
     object.meta_mut().retain(|field, _| matches!(&**field, "name" | "labels" | "annotations"));
     remove(&mut object, &["status"]);
-    object
+    logs::with_key_of(&Value::Null, &object)
 }
 
 impl SavedObjects {

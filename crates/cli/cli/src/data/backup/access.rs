@@ -11,7 +11,8 @@ use restic_location::is_folder;
 use serde_json::{Value, json};
 use storage_plan::backup::ancestry::Ancestry;
 use storage_plan::backup::maintenance::{
-    BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus, ListSpec, ListedBackup,
+    BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus, ListSpec, ListedBackup, REFUSED,
+    reasons,
 };
 use storage_plan::backup::{API_VERSION, BackupRepository, Phase, Progress, SYSTEM_NAMESPACE};
 
@@ -212,7 +213,10 @@ pub(crate) async fn submit(
         json!({"apiVersion": API_VERSION, "kind": "BackupMaintenance", "metadata": metadata, "spec": spec});
     let created = session.create(object).await?;
     let status = follow(session, &created).await?;
-    if spec.is_query() || status.reason.as_deref() == Some(storage_plan::backup::maintenance::REFUSED) {
+    let reason = status.reason.as_deref();
+    // The user has seen the error, and no schedule repeats the operation.
+    let has_failed = status.phase == Phase::Failed && (spec.copy.is_some() || spec.password.is_some());
+    if spec.is_query() || reason == Some(REFUSED) || (has_failed && reason != Some(reasons::DAMAGED)) {
         // The object records no change, and expires if the user may not delete it.
         let _ = session.delete(&created).await;
     }

@@ -307,7 +307,7 @@ pub fn count(
     for (reason, backups) in &kept {
         let first = &backups[0].id;
         let others =
-            if backups.len() > 1 { format!(", like {} more,", backups.len() - 1) } else { String::new() };
+            if backups.len() > 1 { format!(" (like {} more)", backups.len() - 1) } else { String::new() };
         let command = match reason {
             Reason::Last(_) => format!("backup create{scope}"),
             Reason::OtherCluster(id) => {

@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ConfigMap, Container};
 use plan_core::objects::{guarded_patch, is_terminating, name, namespace};
 use plan_core::{Action, World};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Ceiling, Tally, clock, interval, is_enforced, parse};
 use crate::copies::StoredCopy;
@@ -129,6 +129,16 @@ pub fn earliest<'a>(world: &'a World, copy: &'a StoredCopy) -> Option<(&'a str, 
     let created = world.namespaces.get("", ns).and_then(|found| found.metadata.creation_timestamp.as_ref());
     let floor = created.map(|created| created.0).filter(|created| *created < time);
     Some((database, time.checked_sub(span).ok().max(floor)?))
+}
+
+/// Returns a saved object with the [`KEY`] of the live one, because the ceiling does not go back in time.
+pub fn with_key_of(live: &Value, saved: &Value) -> Value {
+    let mut saved = saved.clone();
+    if let Some(data) = saved.get_mut("data").and_then(Value::as_object_mut) {
+        data.remove(KEY);
+        data.extend(live["data"].get(KEY).map(|value| (KEY.to_owned(), value.clone())));
+    }
+    saved
 }
 
 /// Returns the write that makes the key of a database's ConfigMap current.
