@@ -223,6 +223,6 @@ pub(crate) fn print_result(session: &Session, restore: &Restore) {
                 namespace(&restore.metadata)
             ),
         };
-        writeln!(session.out, "the replaced data stays in the trash for 30 days; to undo: {undo}");
+        writeln!(session.out, "the replaced data stays in the trash for up to 30 days; to undo: {undo}");
     }
 }

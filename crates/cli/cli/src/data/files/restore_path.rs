@@ -123,7 +123,7 @@ impl PathRestore<'_> {
             };
             writeln!(session.out, "restored {totals} to {location}{unchanged}{set_aside}");
         }
-        writeln!(session.out, "the replaced files are kept for 30 days; to undo: {undo}");
+        writeln!(session.out, "the replaced files are kept for up to 30 days; to undo: {undo}");
         Ok(())
     }
 
