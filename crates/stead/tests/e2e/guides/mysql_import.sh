@@ -250,7 +250,7 @@ check_rows() {
   # In this collation, ü equals ue
   equals 1 login shop root swordfish "select count(*) from \`odd name\`.\`a\"b'c\\d\` where \`c\`\`d\` = 'Mueller'"
   [ "$(sql 'insert into kinds (single) values (1); select last_insert_id()')" -gt 90 ]
-  [ "$app" = mariadb ] || prints '[1.234567890123456' sql 'select amount from digits'
+  [ "$app" = mariadb ] || equals '[1.234567890123457e16]' sql 'select amount from digits'
   [ "$app" = mysql ] || equals 4 sql 'select nextval(tickets)'
 }
 
