@@ -71,7 +71,7 @@ pub(crate) struct Capture {
     /// The last live pass.
     baseline: Option<Baseline>,
     frozen: Option<Frozen>,
-    /// The paths to leave out. Each listing is checked anew, because a database may appear in them at any time.
+    /// The paths to leave out. Each listing is checked again, because a database may appear in them at any time.
     exclusion: Option<(Exclude, Vec<String>)>,
     /// The outcome for the last listing.
     excluded: Option<Excluded>,
