@@ -13,6 +13,7 @@ use crate::backup::ancestry::Provenance;
 use crate::backup::coverage::{Catalog, UsableBackup};
 use crate::backup::gaps::{Gap, GapKind};
 use crate::backup::maintenance::expiry::{Candidate, UNKNOWN_CLUSTER, shared_with_clone};
+use crate::backup::selection::is_excluded;
 use crate::backup::stored::{StoredVolume, newest_first};
 use crate::clock::is_future;
 
@@ -51,6 +52,8 @@ pub struct Part {
 pub struct Live {
     /// The PVCs as `NAMESPACE/NAME`, and the PVs as `pv:NAME`.
     pub volumes: BTreeMap<String, Option<Timestamp>>,
+    /// The PVCs that are excluded from backups, as `NAMESPACE/NAME`.
+    pub excluded: BTreeSet<String>,
     /// The objects of the ceiling's scope.
     pub objects: Option<Timestamp>,
 }
@@ -69,10 +72,13 @@ impl Live {
         let mut objects = elsewhere(catalog.all_of_cluster().unwrap_or_default());
         let retained = world.volumes.iter().map(|volume| (format!("pv:{}", name(&volume.metadata)), objects));
         let mut volumes = BTreeMap::from_iter(retained);
+        let mut excluded = BTreeSet::new();
         for claim in world.claims.iter() {
             let ns = namespace(&claim.metadata);
             let newest = elsewhere(catalog.all_of_claim(claim).unwrap_or_default());
-            volumes.insert(format!("{ns}/{}", name(&claim.metadata)), newest);
+            let label = format!("{ns}/{}", name(&claim.metadata));
+            excluded.extend(is_excluded(world, claim).then(|| label.clone()));
+            volumes.insert(label, newest);
             let bound = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref());
             volumes.extend(
                 bound.filter(|_| claim_phase(claim) == Some("Bound")).map(|pv| (format!("pv:{pv}"), newest)),
@@ -82,7 +88,7 @@ impl Live {
                 objects = objects.max(newest);
             }
         }
-        Self { volumes, objects }
+        Self { volumes, excluded, objects }
     }
 }
 
@@ -107,6 +113,9 @@ pub enum Reason {
     /// No later backup has this PVC or PV, or the objects.
     #[error("it is the last usable backup of {0}")]
     Last(String),
+    /// It is needed only for PVCs such as this one, which get no new backups.
+    #[error("it is the last backup of {0}, which is now excluded from backups")]
+    LastOfExcluded(String),
     /// Another cluster or a clone has made it, or may need it.
     #[error("it belongs to another cluster, with the ID {0}")]
     OtherCluster(String),
@@ -178,8 +187,8 @@ pub fn decide(
             } else {
                 Reason::OutOfScope
             })
-        } else if let Some(what) = last.get(&index) {
-            Fate::Keep(Reason::Last(what.clone()))
+        } else if let Some(reason) = last.get(&index) {
+            Fate::Keep(reason.clone())
         } else if backup.time < ceiling.before {
             Fate::Remove
         } else {
@@ -189,18 +198,19 @@ pub fn decide(
     all.iter().enumerate().map(fate).collect()
 }
 
-/// Returns the backups that are the last usable one of something live, each with the name of that.
+/// Returns the backups that are the last usable one of something live, each with the reason to keep it.
 fn last_usable(
     all: &[Aged],
     newest_first: &[usize],
     ceiling: &Ceiling,
     live: &Live,
-) -> BTreeMap<usize, String> {
+) -> BTreeMap<usize, Reason> {
     // One in another repository counts only if this ceiling will not remove it there.
     let is_needed = |index: usize, elsewhere: Option<Timestamp>| {
         elsewhere.is_none_or(|time| time <= all[index].backup.time || time < ceiling.before)
     };
     let mut last = BTreeMap::new();
+    let mut of_excluded = BTreeMap::new();
     let mut seen = BTreeSet::new();
     // A copy from an incomplete group is better than none.
     for is_partial in [false, true] {
@@ -210,7 +220,12 @@ fn last_usable(
                 if live.volumes.get(&key).is_some_and(|elsewhere| is_needed(index, *elsewhere))
                     && !seen.contains(&key)
                 {
-                    last.entry(index).or_insert_with(|| copy.label());
+                    let label = copy.label();
+                    if live.excluded.contains(&label) {
+                        of_excluded.entry(index).or_insert(Reason::LastOfExcluded(label));
+                    } else {
+                        last.entry(index).or_insert(Reason::Last(label));
+                    }
                 }
                 seen.insert(key);
             }
@@ -222,9 +237,11 @@ fn last_usable(
     let newest = newest_first.iter().copied().find(|index| has_objects(&all[*index].backup));
     if let Some(index) = newest.filter(|index| is_needed(*index, live.objects)) {
         let scope = if ceiling.scope.is_some() { "the namespace" } else { "the cluster" };
-        last.entry(index).or_insert_with(|| scope.to_owned());
+        last.entry(index).or_insert_with(|| Reason::Last(scope.to_owned()));
     }
-    last
+    // The user is advised to remove a backup only if nothing else needs it.
+    of_excluded.extend(last);
+    of_excluded
 }
 
 /// A PVC needs its last backup even if it has a new volume, and a volume even if a later one had its PVC's name.
@@ -314,7 +331,9 @@ pub fn count(
                 let ids = Vec::from_iter(backups.iter().take(MAX_ADVISED).map(|one| &*one.id)).join(",");
                 format!("backup prune {repository} --cluster-id {id} --remove {ids}")
             }
-            Reason::Future => format!("backup prune {repository} --remove {first}{scope}"),
+            Reason::Future | Reason::LastOfExcluded(_) => {
+                format!("backup prune {repository} --remove {first}{scope}")
+            }
             Reason::OutOfScope | Reason::LiveLog(_) | Reason::Failed(_) => {
                 format!("backup ls {repository}{scope}")
             }

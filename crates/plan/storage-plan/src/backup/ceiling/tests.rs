@@ -64,11 +64,15 @@ fn aged(word: &str) -> Aged {
     }
 }
 
-/// All PVCs but `d` are live. Another repository may have a backup of this age.
+/// All PVCs but `d` are live, and `e` is excluded. Another repository may have a backup of this age.
 fn fates(all: &[Aged], scope: Option<&str>, elsewhere: Option<i64>) -> String {
     let elsewhere = elsewhere.map(days_ago);
-    let keys = "abmnw".chars().flat_map(|letter| [format!("shop/{letter}"), format!("pv:{letter}")]);
-    let live = Live { volumes: keys.map(|key| (key, elsewhere)).collect(), objects: elsewhere };
+    let keys = "abemnw".chars().flat_map(|letter| [format!("shop/{letter}"), format!("pv:{letter}")]);
+    let live = Live {
+        volumes: keys.map(|key| (key, elsewhere)).collect(),
+        objects: elsewhere,
+        excluded: ["shop/e".to_owned()].into(),
+    };
     let show = |fate| match fate {
         Fate::Ignore => "ignore".to_owned(),
         Fate::Stays => "stays".to_owned(),
@@ -87,6 +91,9 @@ fn backups_expire_with_their_oldest_data_unless_a_workload_needs_them() {
         ("50:ab 40:ab 35:a 0:a", None, "remove last(shop/b) remove stays"),
         ("50:ab 40:b? 0:a", None, "last(shop/b) remove stays"),
         ("40:b? 0:a", None, "last(shop/b) stays"),
+        ("40:ae 0:a", None, "LastOfExcluded stays"),
+        ("40:eb 0:a", None, "last(shop/b) stays"),
+        ("40:e", None, "last(the cluster)"),
         ("50:d 40:d", None, "remove last(the cluster)"),
         ("50:a 40:a", Some(1), "remove remove"),
         ("50:a 40:a", Some(35), "remove last(shop/a)"),
