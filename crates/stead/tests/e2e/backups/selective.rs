@@ -45,3 +45,16 @@ fn assert_fails(stead: &Stead, line: &str, expected: &str) {
     let error = stead.expect_failure(line);
     assert!(error.contains(expected), "{line}: {error}");
 }
+
+/// Restores `sts/db` as `restore/killed`, and kills stead in each of these phases but the last.
+fn restore_with_kills(stead: &mut Stead, phases: &[&str]) {
+    stead
+        .apply("{apiVersion: stead.dev/v1, kind: Restore, metadata: {name: killed}, spec: {only: [sts/db]}}");
+    for reached in 0..phases.len() - 1 {
+        let watch = stead.follow(r#"get restore killed -w -o jsonpath='{.status.phase}{"\n"}'"#);
+        while !phases[reached..].contains(&watch.line().as_str()) {}
+        stead.kill();
+        stead.up();
+    }
+    stead.wait("condition=Complete", "restore/killed");
+}

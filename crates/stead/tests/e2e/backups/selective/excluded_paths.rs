@@ -1,6 +1,6 @@
 //! Backups that exclude paths of a PVC, and their restores.
 
-use super::{assert_fails, in_pod, stateful_set, undo_command};
+use super::{assert_fails, in_pod, restore_with_kills, stateful_set, undo_command};
 use crate::backups::OffsiteStorage;
 use crate::harness::{Stead, until};
 
@@ -62,15 +62,7 @@ fn excluded_paths_are_listed_and_left_alone_unless_they_have_a_database() {
 fn survives_a_kill_in_each_phase(stead: &mut Stead) {
     write(stead, "4");
     let phases = ["Staging", "Replacing", "Starting", "Completed"];
-    stead
-        .apply("{apiVersion: stead.dev/v1, kind: Restore, metadata: {name: killed}, spec: {only: [sts/db]}}");
-    for reached in 0..phases.len() - 1 {
-        let watch = stead.follow(r#"get restore killed -w -o jsonpath='{.status.phase}{"\n"}'"#);
-        while !phases[reached..].contains(&watch.line().as_str()) {}
-        stead.kill();
-        stead.up();
-    }
-    stead.wait("condition=Complete", "restore/killed");
+    restore_with_kills(stead, &phases);
     assert_eq!(in_pod(stead, "db-0", STATE), "1 4 4");
 }
 

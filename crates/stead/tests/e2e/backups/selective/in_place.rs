@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 
-use super::{assert_fails, in_pod, stateful_set, undo_command};
+use super::{assert_fails, in_pod, restore_with_kills, stateful_set, undo_command};
 use crate::backups::{OffsiteStorage, largest_file};
 use crate::harness::{Hosts, Stead, until};
 
@@ -74,15 +74,7 @@ fn cancelling_keeps_the_current_data(stead: &Stead) {
 
 fn resumes_after_a_kill_in_each_phase(stead: &mut Stead) {
     let phases = ["Provisioning", "Staging", "Stopping", "Replacing", "Starting", "Completed"];
-    stead
-        .apply("{apiVersion: stead.dev/v1, kind: Restore, metadata: {name: killed}, spec: {only: [sts/db]}}");
-    for reached in 0..phases.len() - 1 {
-        let watch = stead.follow(r#"get restore killed -w -o jsonpath='{.status.phase}{"\n"}'"#);
-        while !phases[reached..].contains(&watch.line().as_str()) {}
-        stead.kill();
-        stead.up();
-    }
-    stead.wait("condition=Complete", "restore/killed");
+    restore_with_kills(stead, &phases);
     assert_eq!(["db-0", "db-1"].map(|pod| in_pod(stead, pod, "cat /data/row")), ["old"; 2]);
     stead.run("backup restore --undo killed --yes");
     assert_eq!(["db-0", "db-1"].map(|pod| in_pod(stead, pod, "cat /data/row")), ["new"; 2]);
