@@ -104,8 +104,7 @@ impl UserInfo {
             .chain(has_joined.then_some(JOINED_NODES))
             .map(str::to_owned)
             .collect();
-        let fingerprint =
-            digest(&SHA256, der).as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+        let fingerprint = hex::encode(digest(&SHA256, der));
         let extra = (CREDENTIAL_ID.to_owned(), vec![format!("X509SHA256={fingerprint}")]);
         (!name.is_empty()).then(|| Self { name, uid, groups, extra: [extra].into() })
     }

@@ -54,6 +54,7 @@ pub mod size;
 pub mod spelling;
 pub mod status;
 pub mod sysctl;
+pub mod text;
 pub mod time;
 pub mod value;
 pub mod yaml;

@@ -89,7 +89,7 @@ pub(crate) fn checksum(object: &Value) -> String {
     }
     let digest = Sha256::digest(content.to_string());
     // The prefix keeps YAML parsers from reading a number.
-    digest[..CHECKSUM_BYTES].iter().fold("sha-".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+    format!("sha-{}", hex::encode(&digest[..CHECKSUM_BYTES]))
 }
 
 /// Returns the fields in which `live` differs from both `original` and `updated`: the edits that the update discards.

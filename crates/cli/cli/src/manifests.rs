@@ -111,7 +111,7 @@ impl Files {
                     Some(_) => Ok(0),
                     None => std::io::stdin().read_to_end(&mut bytes).map_err(|e| e.to_string()),
                 };
-                let text = read.and_then(|_| text::decode(bytes));
+                let text = read.and_then(|_| apimachinery::text::decode(&bytes).map_err(|e| e.to_string()));
                 add_documents(
                     &text.map_err(|cause| Error::plain(format!("cannot read stdin: {cause}")))?,
                     STDIN,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use base64::prelude::{BASE64_STANDARD, Engine};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
 use plan_core::objects::annotation;
@@ -36,7 +35,7 @@ impl Certificate {
         let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>().ok()?;
         let key = PrivateKeyDer::from_pem_slice(key).ok()?;
         // Traefik tries each encoding of a key, whatever its label.
-        let key_pem = pem("PRIVATE KEY", key.secret_der());
+        let key_pem = tls::to_pem("PRIVATE KEY", key.secret_der());
         // Traefik also supports keys that ring cannot load.
         if let Err(rustls::Error::InconsistentKeys(_)) =
             CertifiedKey::from_der(chain.clone(), key, &tls::provider())
@@ -58,7 +57,7 @@ impl Certificate {
         let names = names.iter().flat_map(|name| name.split(','));
         Some(Self {
             leaf: leaf.clone(),
-            chain_pem: chain.iter().map(|der| pem("CERTIFICATE", der)).collect(),
+            chain_pem: chain.iter().map(|der| tls::to_pem("CERTIFICATE", der)).collect(),
             key_pem,
             names: names.map(|name| name.trim_end_matches('.').to_lowercase()).collect(),
             not_before: Timestamp::from_second(parsed.validity().not_before.timestamp()).ok()?,
@@ -94,8 +93,4 @@ pub(crate) fn issued_for(secret: &Secret) -> Option<&str> {
 
 pub(crate) fn checksum(bytes: &[u8]) -> String {
     hex::encode(&Sha256::digest(bytes)[..16])
-}
-
-fn pem(label: &str, der: &[u8]) -> String {
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(der))
 }

@@ -158,15 +158,10 @@ fn provider_id(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
+/// Parses a duration of whole seconds, in which nodes publish it.
 fn parse_time(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let seconds = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        _ => return None,
-    };
-    Some(Duration::from_secs(number.parse::<u32>().ok()?.checked_mul(seconds)?.into()))
+    let time = Duration::try_from(apimachinery::duration::parse(text)?).ok()?;
+    (time.subsec_nanos() == 0).then_some(time)
 }
 
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {

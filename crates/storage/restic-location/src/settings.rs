@@ -94,15 +94,8 @@ pub fn warnings(location: &str, settings: &Settings) -> Vec<String> {
 /// Decodes a file or a Secret's value, without its final line break. Like restic, it accepts UTF-8, and UTF-16 with a
 /// byte order mark. Other input returns `None`.
 pub fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| match bytes.as_chunks() {
-        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit)).map(Result::ok).collect(),
-        _ => None,
-    };
-    let text: String = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        _ => str::from_utf8(bytes).ok()?.to_owned(),
-    };
+    // UTF-8 keeps its byte order mark, because earlier releases made that a part of the password.
+    let text = String::from_utf8(bytes.to_vec()).or_else(|_| apimachinery::text::decode(bytes)).ok()?;
     Some(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -114,6 +107,13 @@ pub fn trim(text: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn password_loses_only_its_line_break() {
+        assert_eq!(decode("\u{feff} sécret\t \r\n".as_bytes()).as_deref(), Some("\u{feff} sécret\t "));
+        assert_eq!(decode(b"\xff\xfe \0a\0\n\0").as_deref(), Some(" a"));
+        assert_eq!([decode(b"s\xe9cret"), decode(b"\xff\xfea")], [None, None]);
+    }
 
     #[test]
     fn backblaze_gets_a_warning_in_both_spellings() {

@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use p521::ecdsa::{Signature, VerifyingKey};
+use pem::{EncodeConfig, LineEnding, Pem};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::digest::{self, SHA256, SHA384, SHA512, SHA512_OUTPUT_LEN};
 use rustls::SignatureScheme;
@@ -67,6 +68,21 @@ pub fn provider() -> CryptoProvider {
 /// Fails if the system provides no random numbers.
 pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
+}
+
+/// Encodes DER as PEM (RFC 7468), with a label such as `CERTIFICATE`.
+pub fn to_pem(label: &str, der: &[u8]) -> String {
+    pem::encode_config(&Pem::new(label, der), EncodeConfig::new().set_line_ending(LineEnding::LF))
+}
+
+/// Returns the DER of each certificate in a PEM file, and ignores keys and other text.
+///
+/// # Errors
+///
+/// Fails if a block is damaged.
+pub fn certificates_in(text: &str) -> Result<Vec<Vec<u8>>, pem::PemError> {
+    let blocks = pem::parse_many(text)?.into_iter();
+    Ok(blocks.filter(|block| block.tag() == "CERTIFICATE").map(Pem::into_contents).collect())
 }
 
 #[derive(Debug)]

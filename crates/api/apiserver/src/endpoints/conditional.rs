@@ -11,7 +11,7 @@ use crate::endpoints::respond::{self, ApiResponse};
 
 /// Returns the SHA-512 hash in uppercase hex, as upstream uses for these documents.
 pub(crate) fn hash(bytes: &[u8]) -> String {
-    Sha512::digest(bytes).iter().map(|byte| format!("{byte:02X}")).collect()
+    hex::encode_upper(Sha512::digest(bytes))
 }
 
 /// Returns a conditional JSON response.

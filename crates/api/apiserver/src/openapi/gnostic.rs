@@ -1,6 +1,7 @@
 //! Swagger 2.0 as protobuf: the messages of `openapi.v2` that our documents consist of
 //! (github.com/google/gnostic, openapiv2/OpenAPIv2.proto).
 
+use prost::encoding::encode_varint;
 use serde_json::Value;
 
 /// A protobuf message builder.
@@ -8,18 +9,10 @@ use serde_json::Value;
 struct Message(Vec<u8>);
 
 impl Message {
-    fn varint(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.0.push((number & 0x7f) as u8 | 0x80);
-            number >>= 7;
-        }
-        self.0.push(number as u8);
-    }
-
     fn bytes(&mut self, field: u32, bytes: &[u8]) {
         const LENGTH_DELIMITED: u64 = 2;
-        self.varint(u64::from(field) << 3 | LENGTH_DELIMITED);
-        self.varint(bytes.len() as u64);
+        encode_varint(u64::from(field) << 3 | LENGTH_DELIMITED, &mut self.0);
+        encode_varint(bytes.len() as u64, &mut self.0);
         self.0.extend_from_slice(bytes);
     }
 
@@ -36,8 +29,8 @@ impl Message {
 
     fn boolean(&mut self, field: u32, value: &Value) {
         if value == true {
-            self.varint(u64::from(field) << 3);
-            self.varint(1);
+            encode_varint(u64::from(field) << 3, &mut self.0);
+            encode_varint(1, &mut self.0);
         }
     }
 

@@ -1,11 +1,6 @@
 //! Converts an EC key to SEC 1, as k3s writes it. Java's fabric8 client reads every PKCS#8 key as an RSA key.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
 use yasna::Tag;
-
-/// The number of bytes that one line of PEM encodes.
-const LINE_BYTES: usize = 48;
 
 /// Returns the key in PEM, or `None` if it is not an EC key in PKCS#8.
 pub(super) fn from_pkcs8(pem: &str) -> Option<String> {
@@ -37,8 +32,7 @@ pub(super) fn from_pkcs8(pem: &str) -> Option<String> {
             fields.next().write_der(&public);
         });
     });
-    let lines = Vec::from_iter(der.chunks(LINE_BYTES).map(|line| BASE64.encode(line))).join("\n");
-    Some(format!("-----BEGIN EC PRIVATE KEY-----\n{lines}\n-----END EC PRIVATE KEY-----\n"))
+    Some(tls::to_pem("EC PRIVATE KEY", &der))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod retired;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use hex::FromHex;
 use parking_lot::Mutex;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
@@ -89,7 +90,7 @@ impl Key {
 
     /// Returns the key's name in hexadecimal.
     pub(super) fn hex_name(&self) -> String {
-        to_hex(&self.name)
+        hex::encode(self.name)
     }
 
     /// Encrypts in place and returns the nonce. Decryption requires the same `context`.
@@ -255,12 +256,12 @@ impl Keys {
 
 fn parse_line(line: &str) -> Option<Key> {
     let (name, bytes) = line.split_once(' ')?;
-    let key = Key::new(from_hex(bytes)?);
-    (from_hex(name)? == key.name).then_some(key)
+    let key = Key::new(FromHex::from_hex(bytes).ok()?);
+    name.eq_ignore_ascii_case(&key.hex_name()).then_some(key)
 }
 
 fn serialize<'k>(keys: impl Iterator<Item = &'k Key>) -> String {
-    keys.map(|key| format!("{} {}\n", to_hex(&key.name), to_hex(&key.bytes))).collect()
+    keys.map(|key| format!("{} {}\n", hex::encode(key.name), hex::encode(key.bytes))).collect()
 }
 
 /// Replaces the file atomically.
@@ -275,19 +276,4 @@ fn write<'k>(path: &Path, keys: impl Iterator<Item = &'k Key>) -> Result<(), Key
 
 fn io_error(path: &Path, error: &io::Error) -> KeyError {
     KeyError::Io { path: path.to_owned(), reason: error.to_string() }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn from_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let mut bytes = [0; N];
-    if text.len() != 2 * N || !text.is_ascii() {
-        return None;
-    }
-    for (index, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * index..2 * index + 2], 16).ok()?;
-    }
-    Some(bytes)
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use prost::encoding::encode_varint;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -354,20 +355,20 @@ pub(super) fn write_nested(
     write(out)?;
     let length = out.len() - start - 1;
     let mut length_prefix = Vec::with_capacity(5);
-    varint(&mut length_prefix, length as u64);
+    encode_varint(length as u64, &mut length_prefix);
     out.splice(start..=start, length_prefix);
     Ok(())
 }
 
 fn length_delimited(out: &mut Vec<u8>, tag: u32, value: &[u8]) {
     write_tag(out, tag, BYTES);
-    varint(out, value.len() as u64);
+    encode_varint(value.len() as u64, out);
     out.extend_from_slice(value);
 }
 
 fn write_number(out: &mut Vec<u8>, tag: u32, value: u64) {
     write_tag(out, tag, VARINT);
-    varint(out, value);
+    encode_varint(value, out);
 }
 
 fn write_fixed64(out: &mut Vec<u8>, tag: u32, value: f64) {
@@ -376,17 +377,9 @@ fn write_fixed64(out: &mut Vec<u8>, tag: u32, value: f64) {
 }
 
 fn write_tag(out: &mut Vec<u8>, tag: u32, wire: u32) {
-    varint(out, u64::from(tag << 3 | wire));
+    encode_varint(u64::from(tag << 3 | wire), out);
 }
 
 fn to_unsigned(number: i64) -> u64 {
     u64::from_le_bytes(number.to_le_bytes())
-}
-
-fn varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value.to_le_bytes()[0] | 0x80);
-        value >>= 7;
-    }
-    out.push(value.to_le_bytes()[0]);
 }

@@ -51,7 +51,7 @@ fn unsupported(verb: char, value: &Value<'_>) -> EvalError {
 }
 
 fn scalar(verb: char, value: &Value<'_>, precision: usize) -> Option<String> {
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = |bytes: &[u8]| hex::encode(bytes);
     Some(match (verb, value) {
         ('s', _) | ('d', Int(_) | Uint(_)) => stringify(value)?,
         ('f' | 'e', Value::String(text)) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => {

@@ -119,7 +119,7 @@ impl TrustPolicy for PinnedCa {
 }
 
 fn hash(certificate: &[u8]) -> String {
-    Sha256::digest(certificate).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(certificate))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 mod renewal;
 
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -58,7 +57,7 @@ impl Membership {
         node: &str,
         issued: &Certificate,
     ) -> Result<Self> {
-        let ca = pem(ca);
+        let ca = tls::to_pem("CERTIFICATE", ca);
         let text = kubeconfig(&server.to_string(), ca.as_bytes(), node, issued);
         files::replace(&instance.kubeconfig(), &text, 0o600)?;
         // Replace the ranges and servers of any earlier membership.
@@ -260,15 +259,6 @@ pub(crate) fn read_ca_bundle(kubeconfig: &std::path::Path) -> Result<String> {
 fn ca_data(config: &Kubeconfig) -> Vec<u8> {
     let cluster = config.clusters.first().and_then(|named| named.cluster.clone()).unwrap_or_default();
     BASE64_STANDARD.decode(cluster.certificate_authority_data.unwrap_or_default()).unwrap_or_default()
-}
-
-/// Encodes a certificate as PEM (RFC 7468).
-fn pem(der: &[u8]) -> String {
-    let mut text = "-----BEGIN CERTIFICATE-----\n".to_owned();
-    for line in BASE64_STANDARD.encode(der).as_bytes().chunks(64) {
-        let _ = writeln!(text, "{}", String::from_utf8_lossy(line));
-    }
-    text + "-----END CERTIFICATE-----\n"
 }
 
 pub(super) fn kubeconfig(server: &str, ca: &[u8], node: &str, issued: &Certificate) -> String {

@@ -35,16 +35,16 @@ pub(super) fn read(path: &Path, names: &[String], unknown: UnknownSettings) -> R
             return Err(error).with_context(|| format!("cannot read the settings in {}", path.display()));
         }
     };
-    let text = String::from_utf8(bytes)
-        .map_err(|_| anyhow!("the settings in {} are not UTF-8 text: save them as UTF-8", path.display()))?;
+    let text = apimachinery::text::decode(&bytes)
+        .with_context(|| format!("cannot read the settings in {}", path.display()))?;
     parse(&text, names, unknown)
         .map(Some)
         .with_context(|| format!("cannot use the settings in {}", path.display()))
 }
 
 pub(super) fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSettings> {
-    // Accept a byte order mark and tab indentation, which editors produce and YAML rejects.
-    let text = text.trim_start_matches('\u{feff}').replace('\t', "  ");
+    // Accept tab indentation, which editors produce and YAML rejects.
+    let text = text.replace('\t', "  ");
     let mut documents = apimachinery::yaml::parse(&text)?.into_iter().filter(|document| !document.is_null());
     let fields = match (documents.next(), documents.next()) {
         (None, _) => Map::new(),

@@ -122,10 +122,10 @@ impl Setting {
         let read = || {
             // Opening a pipe would block.
             ensure!(std::fs::metadata(argument)?.is_file(), "it is not a regular file");
-            let mut text = String::new();
-            std::fs::File::open(argument)?.take(MAX_FILE_BYTES as u64 + 1).read_to_string(&mut text)?;
-            ensure!(text.len() <= MAX_FILE_BYTES, "it is larger than {}Ki", MAX_FILE_BYTES >> 10);
-            Ok(text.trim_start_matches('\u{feff}').to_owned())
+            let mut bytes = Vec::new();
+            std::fs::File::open(argument)?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+            ensure!(bytes.len() <= MAX_FILE_BYTES, "it is larger than {}Ki", MAX_FILE_BYTES >> 10);
+            Ok(apimachinery::text::decode(&bytes)?)
         };
         read().with_context(|| format!("cannot read --{} {argument}", self.flag))
     }

@@ -90,5 +90,5 @@ impl DirectionRules {
 /// Returns a short hash for naming chains and sets. It is cryptographic, so that a user who can write policies in one
 /// namespace cannot cause a collision with another namespace's.
 fn hash(text: &str) -> String {
-    Sha256::digest(text)[..10].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text)[..10])
 }

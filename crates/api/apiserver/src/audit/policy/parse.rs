@@ -25,8 +25,7 @@ impl SettingsFile for Policy {
     const FLAG: &'static str = "audit-policy-file";
 
     fn parse(text: &str) -> Result<Self, String> {
-        let mut documents =
-            yaml::parse(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())?;
+        let mut documents = yaml::parse(text).map_err(|error| error.to_string())?;
         documents.retain(|document| !document.is_null());
         let [document] = &mut documents[..] else {
             return Err(format!("found {} documents: write one Policy of {API_VERSION}", documents.len()));

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use storage_plan::backup::maintenance::ListedBackup;
 use storage_plan::backup::maintenance::expiry::UNKNOWN_CLUSTER;
 
+use crate::output::table::align;
+
 /// The output format for backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
@@ -94,17 +96,4 @@ fn table(rows: &[Row]) -> String {
         }
     }
     align(&lines)
-}
-
-/// Aligns the cells of a header and its rows in columns.
-pub(crate) fn align(lines: &[Vec<String>]) -> String {
-    let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
-    let mut out = String::new();
-    for line in lines {
-        let padded = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        // Writing to a string cannot fail.
-        let _ = writeln!(out, "{}", padded.collect::<Vec<_>>().join("   ").trim_end());
-    }
-    out
 }

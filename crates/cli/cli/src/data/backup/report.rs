@@ -10,7 +10,7 @@ use storage_plan::backup::API_VERSION;
 use storage_plan::backup::record::report::{Report, Row};
 
 use super::Env;
-use super::output::align;
+use crate::output::table::align;
 
 /// Flags of `stead backup report`.
 #[derive(Clone, Debug, clap::Args)]

@@ -67,7 +67,8 @@ impl StorageArgs {
         );
         let default_ca = ca_variables.iter().filter_map(std::env::var_os).find(|path| !path.is_empty());
         if let Some(file) = self.ca_file.clone().or(default_ca.map(PathBuf::from)) {
-            let pem = certificates(&read_text(&file, "the CA certificate")?);
+            let pem = certificates(&read_text(&file, "the CA certificate")?)
+                .with_context(|| format!("{} is not a valid PEM file", file.display()))?;
             ensure!(!pem.is_empty(), "{} contains no certificate: specify a PEM file", file.display());
             loaded.insert(CA_BUNDLE.to_owned(), pem);
         }
@@ -93,11 +94,9 @@ pub(super) fn read_text(file: &Path, content: &str) -> Result<String> {
 }
 
 /// Returns only the certificates of a PEM file, which may also hold the server's private key.
-pub(crate) fn certificates(pem: &str) -> String {
-    const END: &str = "-----END CERTIFICATE-----";
-    let parts = pem.split_inclusive(END).filter(|part| part.ends_with(END));
-    let blocks = parts.filter_map(|part| Some(&part[part.rfind("-----BEGIN CERTIFICATE-----")?..]));
-    blocks.collect::<Vec<_>>().join("\n")
+pub(crate) fn certificates(pem: &str) -> Result<String> {
+    let blocks = tls::certificates_in(pem)?.into_iter().map(|der| tls::to_pem("CERTIFICATE", &der));
+    Ok(blocks.collect::<String>().trim_end().to_owned())
 }
 
 /// Returns the entries for `host` that this user's ssh trusts.

@@ -147,8 +147,8 @@ impl Needs {
 
     /// A Secret's `ca.crt` may also hold a private key.
     fn add_ca(&mut self, settings: &Settings) {
-        if let Some(pem) = settings.get(CA_BUNDLE) {
-            self.add_file("--ca-file", CA_BUNDLE, certificates(pem).lines());
+        if let Some(Ok(pem)) = settings.get(CA_BUNDLE).map(|pem| certificates(pem)) {
+            self.add_file("--ca-file", CA_BUNDLE, pem.lines());
         }
     }
 

@@ -24,8 +24,8 @@ use storage_plan::protection::{
 };
 use storage_plan::restore::rehearsals::budget::Budget;
 
-use crate::data::backup::output::align;
 use crate::data::backup::schedule::format_retention;
+use crate::output::table::align;
 use crate::session::Session;
 
 /// Returns the bytes in each PVC that the leader has measured.

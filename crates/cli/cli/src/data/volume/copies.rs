@@ -9,7 +9,7 @@ use storage_plan::copies::Relation;
 use storage_plan::copies::list::{CopyList, ListedCopy};
 
 use super::Format;
-use crate::data::backup::output::align;
+use crate::output::table::align;
 use crate::session::Session;
 
 /// Flags of `stead volume copies`.

@@ -74,10 +74,8 @@ impl Data {
             values.extend(files(key, Path::new(path))?);
         }
         for path in &self.from_env_file {
-            let text = String::from_utf8(read(path)?).map_err(|_| {
-                Error::plain(format!("{} is not text: an env file holds KEY=VALUE lines", path.display()))
-            })?;
-            for (key, value) in env_lines(text.trim_start_matches('\u{feff}'), path)? {
+            let text = crate::text::read(path).map_err(Error::plain)?;
+            for (key, value) in env_lines(&text, path)? {
                 if let Some(syntax) = shell_syntax(&String::from_utf8_lossy(&value)) {
                     writeln!(
                         warnings,

@@ -181,11 +181,11 @@ fn default_source_address() -> Option<IpAddr> {
 
 /// The SHA-256 of a certificate, as `openssl x509 -fingerprint -sha256` prints it, without colons.
 fn certificate_hash(pem: &str) -> Result<String, Error> {
-    let lines = pem.lines().skip_while(|line| !line.starts_with("-----BEGIN CERTIFICATE")).skip(1);
-    let body: String = lines.take_while(|line| !line.starts_with("-----END")).map(str::trim).collect();
-    let der = BASE64_STANDARD.decode(&body).ok().filter(|der| !der.is_empty());
-    let der = der.ok_or_else(|| Error::plain("the cluster's CA bundle has no certificate"))?;
-    Ok(Sha256::digest(&der).iter().map(|byte| format!("{byte:02x}")).collect())
+    let certificates = tls::certificates_in(pem)
+        .map_err(|error| Error::plain(format!("the cluster's CA bundle is damaged: {error}")))?;
+    let der =
+        certificates.first().ok_or_else(|| Error::plain("the cluster's CA bundle has no certificate"))?;
+    Ok(hex::encode(Sha256::digest(der)))
 }
 
 /// Returns `count` random letters and digits.

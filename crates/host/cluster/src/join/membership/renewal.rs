@@ -19,7 +19,7 @@ use serde_json::json;
 use stead_console::format_error;
 use tokio::sync::Notify;
 
-use super::{Membership, client_certificate, pem, read, read_ca_bundle};
+use super::{Membership, client_certificate, read, read_ca_bundle};
 use crate::certificates::{COMPLETED_ROTATION, NODE_CERTIFICATE, REQUESTED_ROTATION, confirmation};
 use crate::join::certificate::{self, Certificate};
 use crate::kubelet::metrics::CLIENT_RENEWAL_ERRORS;
@@ -154,8 +154,9 @@ impl Membership {
 /// Returns the CAs to trust from now on. Permission to edit a ConfigMap must not be enough to add one, so a published
 /// CA counts only if its key is `known` or has signed the `issued` certificate.
 fn trusted_bundle(known: String, published: &str, issued: &str) -> String {
-    let published =
-        CertificateDer::pem_slice_iter(published.as_bytes()).map_while(Result::ok).map(|der| pem(&der));
+    let published = CertificateDer::pem_slice_iter(published.as_bytes())
+        .map_while(Result::ok)
+        .map(|der| tls::to_pem("CERTIFICATE", &der));
     let trusted: Vec<String> =
         published.filter(|ca| has_same_key(ca, &known) || has_signed(ca, issued)).collect();
     if trusted.iter().any(|ca| has_signed(ca, issued)) { trusted.concat() } else { known }

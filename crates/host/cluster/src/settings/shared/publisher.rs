@@ -192,7 +192,7 @@ enum Action {
 }
 
 fn digest(value: &str) -> String {
-    Sha256::digest(value).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(value))
 }
 
 /// Records the value that this server last published.
