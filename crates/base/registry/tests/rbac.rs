@@ -278,7 +278,7 @@ fn upstream_controller_roles_exist_and_stead_roles_use_own_prefix() {
         names("ClusterRole").into_iter().filter(|name| name.contains(":controller:")).collect();
     assert_eq!(upstream.len(), 38, "{upstream:?}");
     let own: Vec<&str> = names("ClusterRole").into_iter().filter(|name| name.starts_with("stead:")).collect();
-    assert_eq!(own.len(), 39, "{own:?}");
+    assert_eq!(own.len(), 40, "{own:?}");
     let reader = objects.iter().find(|object| {
         object["kind"] == "RoleBinding"
             && object["roleRef"]["name"] == "extension-apiserver-authentication-reader"
@@ -292,4 +292,18 @@ fn upstream_controller_roles_exist_and_stead_roles_use_own_prefix() {
     let nodes =
         objects.iter().find(|o| o["kind"] == "ClusterRoleBinding" && o["metadata"]["name"] == "system:node");
     assert!(nodes.expect("as upstream").get("subjects").is_none());
+}
+
+#[test]
+fn admin_of_a_namespace_can_grant_the_role_for_ci() {
+    let objects = defaults::objects();
+    let is_in_edit = |role: &&Value| {
+        let labels = &role["metadata"]["labels"];
+        ["edit", "view"]
+            .iter()
+            .any(|to| labels[format!("rbac.authorization.k8s.io/aggregate-to-{to}")] == "true")
+    };
+    let edit: Vec<Rule> = objects.iter().filter(is_in_edit).flat_map(Rule::parse_all).collect();
+    let deploy = objects.iter().find(|role| role["metadata"]["name"] == "stead:deploy").expect("a role");
+    assert_eq!(uncovered(&edit, &Rule::parse_all(deploy)), []);
 }

@@ -25,7 +25,7 @@ use crate::session::Session;
 pub struct Add {
     /// The user's name
     name: String,
-    /// view, edit, admin, another ClusterRole, or a Role of the namespace
+    /// view, edit, admin, stead:deploy (for CI), another ClusterRole, or a Role of the namespace
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     role: String,
     /// Grant the role in the whole cluster
@@ -145,7 +145,7 @@ impl Add {
         // A namespace's admin cannot read ClusterRoles, but the server rejects their binding to a missing one.
         is_hidden.then(|| ("ClusterRole", role(None))).ok_or_else(|| {
             Error::plain(format!(
-                "--role {name:?} does not exist: use view, edit or admin, or create the role first"
+                "--role {name:?} does not exist: use view, edit, admin or stead:deploy, or create the role first"
             ))
         })
     }

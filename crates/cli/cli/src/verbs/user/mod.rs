@@ -30,7 +30,7 @@ const SYSTEM_NAMESPACE: &str = "kube-system";
 /// Subcommands of `user`.
 #[derive(Clone, Debug, clap::Subcommand)]
 pub enum User {
-    /// Give a person a role, and print their kubeconfig
+    /// Give a person or a CI job a role, and print their kubeconfig
     Add(add::Add),
     /// List the users; without -n, those of all namespaces
     #[command(alias = "list")]
