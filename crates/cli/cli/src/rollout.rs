@@ -10,6 +10,7 @@ use apimachinery::schema::Schema;
 use plan_core::workload::{POD_TEMPLATE_HASH, REVISION};
 use plan_core::{pods, update_hold};
 use planner::conditions;
+use planner::replica_set::REPLICA_FAILURE;
 use serde_json::{Value, json};
 
 use crate::error::Error;
@@ -143,7 +144,7 @@ fn progress_of_stateful_set(set: &Value) -> Result<Progress, Error> {
 }
 
 /// Whether the controller has observed the current generation.
-fn is_observed(set: &Value) -> bool {
+pub(crate) fn is_observed(set: &Value) -> bool {
     let observed = set["status"]["observedGeneration"].as_i64().unwrap_or_default();
     observed > 0 && observed >= set["metadata"]["generation"].as_i64().unwrap_or_default()
 }
@@ -157,7 +158,19 @@ pub(crate) fn is_paused(object: &Value) -> bool {
 pub(crate) fn needs_attention(set: &Value) -> bool {
     let reason = condition(set, conditions::PROGRESSING).and_then(|progress| progress["reason"].as_str());
     let hold = condition(set, update_hold::HELD).and_then(|hold| hold["reason"].as_str());
-    is_stalled(set) || reason.is_some_and(pods::is_stuck_reason) || hold.is_some_and(update_hold::is_blocked)
+    is_stalled(set)
+        || reason.is_some_and(pods::is_stuck_reason)
+        || hold.is_some_and(update_hold::is_blocked)
+        || rejection(set).is_some()
+}
+
+/// Returns the error with which the API rejects the pods or PVCs of the current generation.
+pub(crate) fn rejection(set: &Value) -> Option<&str> {
+    let types = [REPLICA_FAILURE, conditions::PROGRESSING, conditions::STALLED];
+    let mut reported = types.into_iter().filter_map(|kind| condition(set, kind));
+    let rejection = reported
+        .find(|one| one["status"] == "True" && one["reason"] == conditions::reasons::FAILED_CREATE)?;
+    rejection["message"].as_str().filter(|_| is_observed(set))
 }
 
 /// Whether the `Stalled` condition is true.
@@ -171,18 +184,24 @@ pub(crate) fn cause(kind: &str, set: &Value) -> Option<String> {
     if !is_held && !is_observed(set) {
         return None;
     }
+    let (condition_type, prefix) = match is_stalled(set) {
+        _ if is_held => (update_hold::HELD, ""),
+        true => (conditions::STALLED, "stalled: "),
+        false if condition(set, REPLICA_FAILURE).is_some() => (REPLICA_FAILURE, ""),
+        false => (conditions::PROGRESSING, ""),
+    };
+    let relevant_condition = condition(set, condition_type)?;
+    let message = relevant_condition["message"].as_str().filter(|message| !message.is_empty())?;
+    Some(format!("{prefix}{}", with_hint(kind, set, message)))
+}
+
+/// Appends the command that explains the workload to a cause.
+pub(crate) fn with_hint(kind: &str, set: &Value, message: &str) -> String {
     let (resource_name, short) = match kind {
         "Deployment" => ("deployment", "deploy"),
         "DaemonSet" => ("daemonset", "ds"),
         _ => ("statefulset", "sts"),
     };
-    let (condition_type, prefix) = match is_stalled(set) {
-        _ if is_held => (update_hold::HELD, ""),
-        true => (conditions::STALLED, "stalled: "),
-        false => (conditions::PROGRESSING, ""),
-    };
-    let relevant_condition = condition(set, condition_type)?;
-    let message = relevant_condition["message"].as_str().filter(|message| !message.is_empty())?;
     let name = set.name();
     let message = match message.strip_prefix("it ") {
         Some(rest) => format!("{resource_name}/{name} {rest}"),
@@ -190,10 +209,11 @@ pub(crate) fn cause(kind: &str, set: &Value) -> Option<String> {
     };
     let flag = explain::namespace_flag(set.namespace());
     let message = message.trim_end_matches('.');
-    Some(format!("{prefix}{message}; see: stead why {short}/{name}{flag}"))
+    format!("{message}; see: stead why {short}/{name}{flag}")
 }
 
-fn condition<'s>(set: &'s Value, kind: &str) -> Option<&'s Value> {
+/// Returns the condition of this type.
+pub(crate) fn condition<'s>(set: &'s Value, kind: &str) -> Option<&'s Value> {
     let mut conditions = set["status"]["conditions"].as_array()?.iter();
     conditions.find(|condition| condition["type"] == kind)
 }

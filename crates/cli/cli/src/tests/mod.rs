@@ -2,6 +2,7 @@
 
 mod access;
 mod causes;
+mod ci;
 mod commands;
 mod events;
 mod explain;

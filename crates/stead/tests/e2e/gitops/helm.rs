@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{RESTORE, database, versions_in_data};
 use crate::backups::OffsiteStorage;
 use crate::clients::clients_dir;
-use crate::harness::{Stead, command};
+use crate::harness::{Stead, command, images};
 
 const HOOK: &str = include_str!("../../../../../docs/apps/gitops/helm-backup-hook.yaml");
 /// The directories of the clients that include each major version.
@@ -153,4 +153,28 @@ fn undo_returns_to_a_snapshot_before_the_migration_hook_or_stops() {
     assert_eq!(versions_in_data(&stead, "shop", "v3"), "v-migrated v1 v3");
     stead.run(&format!("{undo} --accept MigrationHook"));
     assert_eq!(versions_in_data(&stead, "shop", "v1"), "v-migrated v1");
+}
+
+#[test]
+#[ignore = "needs root, x86-64"]
+fn ci_deploys_with_its_role_and_fails_when_the_new_pods_crash() {
+    const USER: &str = "system:serviceaccount:shop:stead-user-ci";
+    let stead = Stead::start("gitops-ci", &["busybox"]);
+    stead.run("create namespace shop");
+    stead.run("user add ci --role stead:deploy -n shop");
+    let as_ci = |line: &str| format!("{line} -n shop --as={USER}");
+    stead.run(&as_ci(&format!("image import '{}' --name web:1", images::archive("busybox").display())));
+    let deploy = |helm: &str, script: &str, flags: &str| {
+        let web = include_str!("web.yaml").replace("$SCRIPT", script);
+        let line = format!("shop -n shop --create-namespace=false --kube-as-user={USER}{flags}");
+        upgrade(&stead, helm, &[&database("v1"), &web], &line).unwrap();
+    };
+    deploy(HELM_3, "touch /ready; sleep 3600", " --wait");
+    deploy(HELM_4, "touch /ready; sleep 3601", " --wait");
+    deploy(HELM_4, "echo no database; exit 3", "");
+    let error = stead.expect_failure(&as_ci("rollout status deploy/web --fail-fast=1s --timeout=2m"));
+    assert!(error.contains("keeps crashing (Error, exit code 3)"), "{error}");
+    assert!(error.ends_with("of its log:\n  no database\n"), "{error}");
+    stead.run(&as_ci("rollout undo deploy/web"));
+    stead.run(&as_ci("rollout status deploy/web --fail-fast=1s --timeout=2m"));
 }

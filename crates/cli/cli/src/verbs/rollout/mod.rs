@@ -1,6 +1,8 @@
 //! `rollout`: shows, restarts, pauses and rolls back updates of StatefulSets, Deployments and DaemonSets.
 
 mod data;
+mod fail_fast;
+mod new_pods;
 pub(super) mod pulls;
 pub(super) mod status;
 
@@ -181,11 +183,15 @@ impl Rollout {
     }
 }
 
+/// Returns the resource that has the revisions of a kind of workload.
+fn revision_resource(kind: &str) -> &'static str {
+    if kind == "Deployment" { "replicasets.apps" } else { "controllerrevisions.apps" }
+}
+
 /// Returns the revisions, oldest first. A Deployment's revisions are its ReplicaSets.
 async fn history(session: &Session, found: &FetchedObject) -> Result<Vec<Value>, Error> {
     let is_deployment = found.resource.kind == "Deployment";
-    let resource = if is_deployment { "replicasets.apps" } else { "controllerrevisions.apps" };
-    let resource = session.resource(resource).await?;
+    let resource = session.resource(revision_resource(&found.resource.kind)).await?;
     let query = ObjectQuery { resource, namespace: found.object.namespace().to_owned(), name: None };
     let all = selection::fetch(session, &query, &Filters::default()).await?.into_iter();
     let all = all.map(|held| match is_deployment {
