@@ -14,6 +14,8 @@ enum CauseState {
     /// The object is not in its desired state. If that lasts, it raises an alert.
     #[default]
     Unhealthy,
+    /// The object is in an ordinary start or stop. It is not broken, but raises an alert if that lasts.
+    InProgress,
     /// The object waits on purpose, or for work that may take any time. Only its underlying causes can raise an alert.
     Expected,
     /// The object is in its desired state.
@@ -67,10 +69,28 @@ impl Cause {
 
     /// Exempts this cause, but not the underlying ones, from alerts.
     pub(crate) fn expected_if(mut self, is_expected: bool) -> Self {
-        if is_expected && self.state == CauseState::Unhealthy {
+        if is_expected && self.is_unsettled() {
             self.state = CauseState::Expected;
         }
         self
+    }
+
+    /// Marks this cause, but not the underlying ones, as a part of an ordinary start or stop.
+    pub(crate) fn in_progress_if(mut self, is_in_progress: bool) -> Self {
+        if is_in_progress && self.state == CauseState::Unhealthy {
+            self.state = CauseState::InProgress;
+        }
+        self
+    }
+
+    /// Marks this cause and the underlying ones as parts of an ordinary start.
+    pub(crate) fn starting_if(mut self, is_starting: bool) -> Self {
+        self.because = self.because.into_iter().map(|cause| cause.starting_if(is_starting)).collect();
+        self.in_progress_if(is_starting)
+    }
+
+    fn is_unsettled(&self) -> bool {
+        matches!(self.state, CauseState::Unhealthy | CauseState::InProgress)
     }
 
     /// Exempts this cause and the underlying ones from alerts, because they describe the past.
@@ -87,7 +107,19 @@ impl Cause {
 
     /// Returns whether the tree has a cause that is neither healthy nor expected.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.state == CauseState::Unhealthy || self.because.iter().any(Self::is_stuck)
+        self.is_unsettled() || self.because.iter().any(Self::is_stuck)
+    }
+
+    /// Returns whether the tree is stuck for another reason than an ordinary start or stop.
+    pub(crate) fn is_broken(&self) -> bool {
+        self.state == CauseState::Unhealthy || self.because.iter().any(Self::is_broken)
+    }
+
+    /// Returns whether the tree has a fix or error output that does not belong to an ordinary start.
+    pub(crate) fn reports_failure(&self) -> bool {
+        let has_evidence = self.fix.is_some() || !self.output.is_empty();
+        (has_evidence && self.state == CauseState::Unhealthy)
+            || self.because.iter().any(Self::reports_failure)
     }
 
     /// Returns the stuck objects that wait for no other stuck object.

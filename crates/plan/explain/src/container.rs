@@ -48,9 +48,9 @@ pub(crate) fn problem(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerSt
         let since = since.map_or(String::new(), |at| format!("; it has run for {}", explainer.age(at.0)));
         let fix = logs_fix("read its log", pod, &status.name, "");
         let text = format!("init container {} has not finished yet{since}", status.name);
-        return Some(Cause::new(text).fix(fix));
+        return Some(Cause::new(text).fix(fix).starting_if(explainer.is_starting(pod)));
     }
-    Some(probe::problem(explainer, pod, status))
+    Some(probe::problem(explainer, pod, status).starting_if(explainer.is_starting(pod)))
 }
 
 /// Explains a terminated container, including any later node error that prevents its restart.
@@ -101,7 +101,8 @@ fn waiting_problem(
             if let Some(pull) = explainer.latest_event_matching("Pod", ns, pod_name, &["Pulling"], is_current)
             {
                 let text = format!("container {container} is being created; its node is pulling an image");
-                return Some(Cause::new(text).output(pull.message.as_deref().unwrap_or_default()));
+                let cause = Cause::new(text).output(super::message(pull));
+                return Some(cause.starting_if(explainer.is_starting(pod)));
             }
             let event = explainer.latest_event("Pod", ns, pod_name, &[])?;
             let warning = event.reason.as_deref().unwrap_or_default();

@@ -327,7 +327,8 @@ impl<'w> Explainer<'w> {
         let mut causes = Vec::new();
         for waiting in waits {
             let cause = Cause::new(self.format_wait(&waiting))
-                .expected_if(expected::is_expected(self.world, &waiting));
+                .expected_if(expected::is_expected(self.world, &waiting))
+                .in_progress_if(self.is_changing_pod(&waiting.blocker));
             let target = &waiting.blocker;
             let is_self = target.kind == waiting.waiter.kind && target.name == waiting.waiter.name;
             // Explain each target only once.
@@ -338,6 +339,9 @@ impl<'w> Explainer<'w> {
                     self.explain_object(&self.world.kind_of(target), &target.namespace, &target.name)
                 })
             });
+            let follows_start =
+                underlying.as_ref().is_some_and(|other| other.is_stuck() && !other.is_broken());
+            let cause = cause.in_progress_if(follows_start);
             let failed_job = (waiting.reason == planner::job::reasons::FAILED).then_some(&waiting.waiter);
             let deleted = failed_job.and_then(|job| self.deleted_pod_of_job(&job.namespace, &job.name));
             let cause = cause.because(underlying).because(deleted.map(Cause::past));

@@ -20,7 +20,7 @@ use plan_core::scheduling::sysctls::{SYSCTL_FORBIDDEN, allowable_sysctls};
 use plan_core::stateful_sets::identity::parent_and_ordinal;
 use plan_core::stateful_sets::ordinals::Ordinals;
 use plan_core::storage::matching::is_bound;
-use plan_core::{Key, Planner, Waiting, nodes};
+use plan_core::{Key, ObjectRef, Planner, Waiting, nodes};
 use planner::scheduler::reasons;
 use planner::taint_eviction::TaintEviction;
 use storage_plan::placement::LOCATION_GATE;
@@ -33,6 +33,8 @@ use super::{
 
 /// The age at which the event of a `hostPort` conflict is obsolete.
 const PORT_EVENT_TTL: SignedDuration = SignedDuration::from_mins(3);
+/// The time after the grace period in which a node kills and removes a pod.
+const KILL_TIME: SignedDuration = SignedDuration::from_mins(1);
 
 impl Explainer<'_> {
     pub(crate) fn pod(&mut self, namespace: &str, name: &str) -> Cause {
@@ -40,6 +42,33 @@ impl Explainer<'_> {
         let Some(pod) = world.pods.get(namespace, name) else {
             return self.missing_pod(namespace, name);
         };
+        let cause = self.existing_pod(pod, namespace, name);
+        let is_starting = self.is_starting(pod) && !cause.reports_failure();
+        cause.starting_if(is_starting)
+    }
+
+    /// Returns whether the pod is on its way to Ready, and not late.
+    pub(crate) fn is_starting(&self, pod: &Pod) -> bool {
+        crate::warnings::is_starting(self.world, pod, self.now)
+    }
+
+    /// Returns whether an object is a pod that is still to be created, is starting or is stopping.
+    pub(crate) fn is_changing_pod(&self, object: &ObjectRef) -> bool {
+        object.kind == "Pod"
+            && self
+                .world
+                .pods
+                .get(&object.namespace, &object.name)
+                .is_none_or(|pod| self.is_starting(pod) || self.is_stopping(pod))
+    }
+
+    /// Returns whether the pod is terminating, and not late.
+    fn is_stopping(&self, pod: &Pod) -> bool {
+        let deadline = pod.metadata.deletion_timestamp.as_ref();
+        deadline.is_some_and(|deadline| self.now.duration_since(deadline.0) < KILL_TIME)
+    }
+
+    fn existing_pod(&mut self, pod: &Pod, namespace: &str, name: &str) -> Cause {
         if is_terminating(&pod.metadata) {
             return self.terminating_pod(pod, name);
         }
@@ -147,7 +176,8 @@ impl Explainer<'_> {
         let cause = Cause::new(format!("pod/{name} does not exist"));
         let Some((set, ordinal)) = set else { return cause.fix(CHECK_NAME) };
         if visited {
-            return cause;
+            // The set reports what keeps it from creating the pod.
+            return cause.in_progress_if(true);
         }
         if let Some(excluded) = self.excluded_ordinal(namespace, set, ordinal) {
             return cause.because([excluded]);
@@ -195,6 +225,7 @@ impl Explainer<'_> {
         });
         Cause::new(text)
             .expected_if(since > Some(self.now))
+            .in_progress_if(self.is_stopping(pod))
             .because(failed)
             .because(self.unresponsive_volumes(pod))
             .because(unreachable)

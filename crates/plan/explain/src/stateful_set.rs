@@ -33,7 +33,10 @@ impl Explainer<'_> {
         };
         self.visited.insert(("StatefulSet".to_owned(), namespace.to_owned(), name.to_owned()));
         let plan = StatefulSetPlanner.plan(self.world, &Key::new(namespace, name), self.now);
-        let outage = Outage::of(world, set, self.now).map(|outage| outage.explain(world, set));
+        let outage = Outage::of(world, set, self.now).map(|outage| {
+            // Writes may pause while members start. A member that fails has a cause of its own.
+            outage.explain(world, set).starting_if(!outage.is_fully_ready)
+        });
         let has_rebuild_advice = outage.as_ref().is_some_and(|outage| outage.fix.is_some());
         let mut causes = Vec::from_iter(outage);
         causes.extend(self.next_step("StatefulSet", namespace, name, &plan));

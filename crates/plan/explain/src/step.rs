@@ -29,7 +29,7 @@ impl Explainer<'_> {
         let Some(message) = rejected.and_then(|event| event.message.as_deref()) else {
             return Some(
                 self.planned_pod_missing_references(&format!("{}/{name}", kind.to_lowercase()), plan)
-                    .unwrap_or(cause),
+                    .unwrap_or_else(|| cause.in_progress_if(true)),
             );
         };
         let rejection = Cause::new("the API server rejected the last attempt").output(message);

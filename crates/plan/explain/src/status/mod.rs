@@ -2,10 +2,12 @@
 //!
 //! Each finding is one line with one command. `stead why` and `stead risks` have the details.
 
+mod affected;
 pub mod applications;
 mod branches;
 mod ceiling;
 mod checklist;
+mod problems;
 mod protection;
 
 use std::collections::BTreeSet;
@@ -15,17 +17,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use plan_core::World;
 use plan_core::namespaces::{is_branch, is_disposable};
-use plan_core::workload::{Workload, WorkloadRef};
+use plan_core::workload::Workload;
 use serde::Serialize;
 use serde_json::Value;
-use storage_plan::backup::coverage::Catalog;
+use storage_plan::backup::coverage::{Catalog, Coverage};
 use storage_plan::protection::{OtherData, is_candidate};
 
+pub use self::affected::ObjectName;
 pub use self::branches::BranchSummary;
+use self::problems::Problems;
+use crate::namespace_flag;
 use crate::stock::Unreplicated;
 use crate::stock::password::InitialPasswords;
-use crate::warnings::{self, AlertName};
-use crate::{Cause, Chain, namespace_flag, survey};
 
 /// The urgency of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -54,6 +57,20 @@ pub struct Finding {
     pub message: String,
     /// The next command.
     pub command: String,
+    /// The workloads that have the problem of a Service, a PVC, a node, or of one of their own parts.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub affects: BTreeSet<ObjectName>,
+}
+
+/// A workload, custom resource or PVC with data.
+#[derive(Clone, Debug, Serialize)]
+pub struct DataOwner {
+    /// The object.
+    #[serde(flatten)]
+    pub name: ObjectName,
+    /// Its backup, or the reason why it has none.
+    #[serde(flatten)]
+    pub coverage: Coverage,
 }
 
 /// The state of a namespace or of the cluster.
@@ -64,8 +81,12 @@ pub struct Status {
     pub workloads_with_data: usize,
     /// The number of those with a backup that can be restored.
     pub backed_up: usize,
+    /// The objects that these numbers count.
+    pub data: Vec<DataOwner>,
     /// The findings.
     pub findings: Vec<Finding>,
+    /// The workloads that wait for pods to start or stop, and are not late.
+    pub starting: BTreeSet<ObjectName>,
     /// The branches, whose own problems are reported only for their namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub branches: Vec<BranchSummary>,
@@ -74,8 +95,14 @@ pub struct Status {
 impl Finding {
     /// Creates a finding about the cluster. `arguments` follow `stead`.
     pub fn new(category: Category, message: impl Into<String>, arguments: &str) -> Self {
-        let command = format!("stead {arguments}");
-        Self { category, namespace: String::new(), object: String::new(), message: message.into(), command }
+        Self {
+            category,
+            namespace: String::new(),
+            object: String::new(),
+            message: message.into(),
+            command: format!("stead {arguments}"),
+            affects: BTreeSet::new(),
+        }
     }
 
     /// Names the affected object.
@@ -113,16 +140,33 @@ pub fn evaluate(world: &World, events: &[Event], namespace: Option<&str>, now: T
     advice.extend(applications::findings(world, &with_data));
     advice.extend(checklist::findings(world, &with_data, namespace.is_none()));
     advice.retain(|finding| is_selected(&finding.namespace));
-    let mut findings = problems(world, events, namespace, now);
-    let is_requested = |own: &str| namespace == Some(own) && is_branch(world, own);
-    findings.retain(|finding| !is_disposable(world, &finding.namespace) || is_requested(&finding.namespace));
+    let Problems { mut findings, mut starting } = Problems::find(world, events, namespace, now);
+    let is_reported =
+        |own: &str| !is_disposable(world, own) || (namespace == Some(own) && is_branch(world, own));
+    findings.retain(|finding| is_reported(&finding.namespace));
+    starting.retain(|workload| is_reported(&workload.namespace));
     ceiling::add_findings(world, namespace, now, &mut findings);
     findings.append(&mut advice);
-    let coverage = with_data.iter().map(|workload| catalog.of_workload(*workload));
-    let coverage = coverage.chain(others.iter().map(|data| data.coverage(&catalog)));
-    let backed_up = coverage.filter(|coverage| coverage.backup().is_some()).count();
+    let data = data_owners(&catalog, &with_data, &others);
+    let backed_up = data.iter().filter(|owner| owner.coverage.backup().is_some()).count();
     let branches = BranchSummary::all(world, namespace, now);
-    Status { workloads_with_data: with_data.len() + others.len(), backed_up, findings, branches }
+    Status { workloads_with_data: data.len(), backed_up, data, findings, starting, branches }
+}
+
+fn data_owners(
+    catalog: &Catalog<'_>,
+    workloads: &[Workload<'_>],
+    others: &[OtherData<'_>],
+) -> Vec<DataOwner> {
+    let owner = |namespace: &str, object, coverage| DataOwner {
+        name: ObjectName { namespace: namespace.to_owned(), object },
+        coverage,
+    };
+    let of_workloads = workloads
+        .iter()
+        .map(|one| owner(one.namespace(), one.reference().to_string(), catalog.of_workload(*one)));
+    let of_others = others.iter().map(|data| owner(data.namespace(), data.subject(), data.coverage(catalog)));
+    of_workloads.chain(of_others).collect()
 }
 
 /// Returns the findings about stock servers that do not replicate, or that ignore a changed password.
@@ -151,85 +195,4 @@ pub fn of_custom_resource(object: &Value) -> Option<Finding> {
     let subject = format!("{}/{}", object["kind"].as_str()?.to_lowercase(), object.name());
     let arguments = format!("why {subject}{}", namespace_flag(object.namespace()));
     Some(Finding::new(Category::Broken, message, &arguments).about(object.namespace(), subject))
-}
-
-/// Returns the warnings and the stuck objects of `stead why`, one for each object.
-fn problems(world: &World, events: &[Event], namespace: Option<&str>, now: Timestamp) -> Vec<Finding> {
-    let found = survey(world, events, None, namespace, now).unwrap_or_default();
-    let finding = |category, kind: &str, ns: &str, name: &str, message: String| {
-        let object = format!("{}/{name}", kind.to_lowercase());
-        let arguments = match ns {
-            "" if kind != "Node" => "why -A".to_owned(),
-            "" => format!("why {object}"),
-            _ => format!("why {object}{}", namespace_flag(ns)),
-        };
-        Finding::new(category, message, &arguments).about(ns, object)
-    };
-    let mut findings = Vec::new();
-    for warning in warnings::list(world, events, &found, namespace, now) {
-        let category = match warning.alert_name {
-            AlertName::ProtectionLost | AlertName::StandbyStale | AlertName::RecoveryWindowShortened => {
-                Category::Unprotected
-            }
-            AlertName::VolumeCopyKept | AlertName::LongFreeze => Category::Advice,
-            _ if warning.is_advisory => Category::Advice,
-            _ => Category::Broken,
-        };
-        let subject = &warning.subject;
-        findings.push(finding(category, &subject.kind, &subject.namespace, &subject.name, warning.summary));
-    }
-    for waiting in found.waiting.iter().filter(|waiting| waiting.chain.is_stuck()) {
-        let ns = &waiting.namespace;
-        let name = &waiting.name;
-        if !is_routine(world, waiting.kind, ns, name) {
-            let workload =
-                WorkloadRef::new(waiting.kind, name).and_then(|one| Workload::find(world, ns, one));
-            findings.push(finding(
-                category_of(&waiting.chain, workload),
-                waiting.kind,
-                ns,
-                name,
-                root_cause(&waiting.chain),
-            ));
-        }
-    }
-    let mut seen = BTreeSet::new();
-    findings
-        .retain(|finding| seen.insert((finding.category, finding.namespace.clone(), finding.object.clone())));
-    findings
-}
-
-/// Returns whether an object belongs to a rehearsal or a branch, or only waits for its turn in a repository.
-fn is_routine(world: &World, kind: &str, ns: &str, name: &str) -> bool {
-    match kind {
-        "Namespace" => is_disposable(world, name),
-        "Restore" => {
-            world.restores.get(ns, name).is_some_and(|restore| restore.is_disposable() && restore.has_work())
-        }
-        "BackupMaintenance" => world.backup_maintenances.get(ns, name).is_some_and(|run| {
-            !run.status.phase.is_finished() && run.spec.recover.is_none() && run.status.retries.is_none()
-        }),
-        _ => false,
-    }
-}
-
-/// The explanation of a workload includes its copies, whose problems do not keep it from serving.
-fn category_of(chain: &Chain, workload: Option<Workload<'_>>) -> Category {
-    let roots = BTreeSet::from_iter(chain.causes.iter().flat_map(Cause::root_causes).map(|(kind, ..)| kind));
-    let is_serving = workload.is_some_and(|workload| workload.is_ready() && workload.is_observed());
-    if roots.contains("StandbyCopy") && (is_serving || roots.len() == 1) {
-        Category::Unprotected
-    } else if is_serving {
-        Category::Advice
-    } else {
-        Category::Broken
-    }
-}
-
-fn root_cause(chain: &Chain) -> String {
-    fn first(causes: &[Cause]) -> Option<&Cause> {
-        causes.iter().find(|cause| cause.is_stuck())
-    }
-    let path = std::iter::successors(first(&chain.causes), |cause| first(&cause.because));
-    path.last().map(|cause| cause.text.clone()).unwrap_or_default()
 }

@@ -40,6 +40,9 @@ pub struct ListedWarning {
     /// Whether nothing is broken yet.
     #[serde(skip)]
     pub is_advisory: bool,
+    /// The subjects of the warnings that are not listed, because this one reports their cause.
+    #[serde(skip)]
+    pub covers: Vec<Subject>,
 }
 
 /// Returns the warnings of one namespace, or of all, and those of the cluster, most urgent first.
@@ -64,10 +67,15 @@ pub fn list(
     let open = world.alerts.iter().filter(|alert| alert.status.state != AlertState::Resolved);
     let covered: Vec<Key> =
         open.filter(|alert| has_visible_cover(world, alert)).map(|alert| key_of(alert)).collect();
-    warnings.retain(|warning| warning.covered_by.is_none() && !covered.contains(&warning.key));
+    let effects: Vec<Warning> = warnings.extract_if(.., |warning| warning.covered_by.is_some()).collect();
+    let effects_of = |key: &Key| {
+        let own = effects.iter().filter(|effect| effect.covered_by.as_ref() == Some(key));
+        own.map(|effect| effect.subject.clone()).collect::<Vec<_>>()
+    };
+    warnings.retain(|warning| !covered.contains(&warning.key));
     warnings.sort_by_key(|warning| (warning.severity, warning.name));
     let listed = warnings.into_iter().filter_map(
-        |Warning { name, severity, subject, summary, chain, is_advisory, .. }| {
+        |Warning { key, name, severity, subject, summary, chain, is_advisory, .. }| {
             let id = (subject.kind.clone(), subject.namespace.clone(), subject.name.clone());
             let is_surveyed = !name.is_measured() && survey.explained.contains(&id);
             let is_selected =
@@ -83,6 +91,7 @@ pub fn list(
                 chain,
                 is_explained,
                 is_advisory,
+                covers: effects_of(&key),
             })
         },
     );

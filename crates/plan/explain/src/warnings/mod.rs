@@ -44,7 +44,9 @@ pub use listing::{ListedWarning, list};
 pub use logs::LogRequest;
 pub(crate) use logs::Logs;
 pub use protection::Protection;
+pub(crate) use replicas::is_starting;
 pub use warning::{AlertName, Subject, Warning};
+pub(crate) use workloads::subject_of;
 
 /// The annotation of an Alert that has the `spec.key` of the alert that covers it.
 pub const COVERED_BY: &str = "stead.dev/covered-by";

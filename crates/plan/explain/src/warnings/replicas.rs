@@ -4,10 +4,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use plan_core::World;
-use plan_core::objects::namespace;
+use plan_core::objects::{is_terminating, namespace};
 use plan_core::pods::{
-    claim_names, condition, container_statuses, is_running_and_ready, long_running_containers, node_name,
-    phase, stuck_reason,
+    claim_names, condition, container_statuses, is_running_and_ready, is_terminal, long_running_containers,
+    node_name, phase, stuck_reason, unready_since,
 };
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner;
@@ -18,6 +18,8 @@ use crate::{container, references};
 
 /// The time that a running container may take to become ready, beyond the time that its probes allow.
 const START_TIME: SignedDuration = SignedDuration::from_mins(2);
+/// The time for which a pod or node may wait. Image pulls and the end of node pressure ignore the alert delay.
+pub(super) const STUCK_TIME: SignedDuration = SignedDuration::from_mins(10);
 
 /// Returns the reason of the set's condition, if it is `True`.
 pub(super) fn true_reason<'s>(set: &'s StatefulSet, kind: &str) -> Option<&'s str> {
@@ -32,6 +34,25 @@ pub(super) fn has_failed(inputs: &Inputs<'_>, pod: &Pod) -> bool {
     if let Some(deadline) = &pod.metadata.deletion_timestamp {
         return now.duration_since(deadline.0) > inputs.delay;
     }
+    fails_to_run(world, pod, now)
+}
+
+/// Returns whether a pod that is not Ready yet has neither failed nor used up the time after which it is stuck.
+pub(crate) fn is_starting(world: &World, pod: &Pod, now: Timestamp) -> bool {
+    let has_time = unready_since(pod).is_some_and(|since| now.duration_since(since) < time_until_stuck(pod));
+    has_time
+        && !is_running_and_ready(pod)
+        && !is_terminal(pod)
+        && !is_terminating(&pod.metadata)
+        && !fails_to_run(world, pod, now)
+}
+
+/// Returns the time that a pod may take for its whole start, with image pulls and init containers.
+pub(super) fn time_until_stuck(pod: &Pod) -> SignedDuration {
+    STUCK_TIME + long_running_containers(pod).map(probe_allowance).max().unwrap_or_default()
+}
+
+fn fails_to_run(world: &World, pod: &Pod, now: Timestamp) -> bool {
     if disk_error(world, pod).is_some() {
         return true;
     }
@@ -82,7 +103,7 @@ fn should_be_ready(pod: &Pod, now: Timestamp) -> Option<bool> {
     Some(was_ready || now.duration_since(started) > START_TIME + allowed)
 }
 
-pub(super) fn probe_allowance(container: &Container) -> SignedDuration {
+fn probe_allowance(container: &Container) -> SignedDuration {
     let number = |field: Option<i32>| i64::from(field.unwrap_or(0));
     let probes = [&container.startup_probe, &container.readiness_probe];
     let delays = probes.into_iter().flatten().map(|probe| number(probe.initial_delay_seconds));

@@ -9,22 +9,19 @@ use std::rc::Rc;
 use jiff::{SignedDuration, Timestamp};
 use plan_core::objects::{is_terminating, name, namespace};
 use plan_core::phases::volume_phase;
-use plan_core::pods::long_running_containers;
 use plan_core::world::strip_group;
 use plan_core::{Key, Object, World};
 use planner::alert::Severity;
 use serde_json::Value;
 use storage_plan::group::SnapshotSchedulePlanner;
 
-use super::replicas::probe_allowance;
+use super::replicas::{STUCK_TIME, time_until_stuck};
 use super::workloads::subject_of;
 use super::{AlertName, Evaluation, Evidence, Inputs, Subject, Warning, coverage, nodes};
 use crate::{Cause, Explainer, ObjectId, explained_kinds};
 
 /// The number of alert delays for which an object may wait.
 const WAIT_DELAYS: i32 = 10;
-/// The time for which a pod or node may wait. Image pulls and the end of node pressure ignore the alert delay.
-const START_TIME: SignedDuration = SignedDuration::from_mins(10);
 /// The kinds that can wait, but that `stead why` explains only on request.
 const OTHER_KINDS: [&str; 2] = ["CustomResourceDefinition", "VolumeAttachment"];
 
@@ -191,10 +188,8 @@ fn explain(base: &Explainer<'_>, evidence: &Evidence, id: &ObjectId) -> Cause {
 
 fn allowed_time(inputs: &Inputs<'_>, (kind, ns, name): &ObjectId) -> SignedDuration {
     match inputs.world.find(kind, ns, name) {
-        Some(Object::Pod(pod)) => {
-            START_TIME + long_running_containers(&pod).map(probe_allowance).max().unwrap_or_default()
-        }
-        Some(Object::Node(_)) => START_TIME,
+        Some(Object::Pod(pod)) => time_until_stuck(&pod),
+        Some(Object::Node(_)) => STUCK_TIME,
         _ => inputs.delay.saturating_mul(WAIT_DELAYS),
     }
 }

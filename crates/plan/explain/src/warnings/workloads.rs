@@ -127,7 +127,7 @@ fn owner<'w>(world: &'w World, kind: &'w str, meta: &'w ObjectMeta) -> (&'w str,
 }
 
 /// Returns the subject of the warnings about an object.
-pub(super) fn subject_of(world: &World, kind: &str, meta: &ObjectMeta) -> Subject {
+pub(crate) fn subject_of(world: &World, kind: &str, meta: &ObjectMeta) -> Subject {
     let (kind, name) = owner(world, kind, meta);
     Subject::new(kind, namespace(meta), name)
 }

@@ -15,6 +15,7 @@ mod probes;
 mod references;
 mod services;
 mod sets;
+mod status;
 mod stored;
 mod survey;
 mod termination;
