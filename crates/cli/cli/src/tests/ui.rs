@@ -6,6 +6,7 @@ use http::{HeaderValue, Request};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
@@ -78,8 +79,26 @@ impl Browser {
         request
     }
 
+    /// Opens a WebSocket as the page does.
+    async fn connect(&self, path: &str) -> WebSocketStream<TcpStream> {
+        let request = self.socket(path, &[(ORIGIN, &self.origin())]);
+        let connection = TcpStream::connect(&self.host).await.expect("a connection");
+        tokio_tungstenite::client_async(request, connection).await.expect("a socket").0
+    }
+
     fn origin(&self) -> String {
         format!("http://{}", self.host)
+    }
+}
+
+/// Returns the next message that has this key.
+async fn next_with(socket: &mut WebSocketStream<TcpStream>, key: &str) -> Value {
+    loop {
+        let text = socket.next().await.expect("a message").expect("no error").into_text().expect("text");
+        let message: Value = serde_json::from_str(&text).expect("JSON");
+        if message.get(key).is_some() {
+            return message;
+        }
     }
 }
 
@@ -353,13 +372,8 @@ async fn why_stream_follows_changes() {
     let stead = Stead::start().await;
     with_ui(&stead, async |out| {
         let browser = Browser::open(out).await;
-        let request = browser.socket("/stead/why?namespace=default", &[(ORIGIN, &browser.origin())]);
-        let connection = TcpStream::connect(&browser.host).await.expect("a connection");
-        let (mut socket, _) = tokio_tungstenite::client_async(request, connection).await.expect("a socket");
-        let mut next = async || {
-            let message = socket.next().await.expect("a message").expect("no error").into_text().expect("text");
-            serde_json::from_str::<Value>(&message).expect("JSON")
-        };
+        let mut socket = browser.connect("/stead/why?namespace=default").await;
+        let mut next = async || next_with(&mut socket, "items").await;
         assert_eq!(next().await, json!({"items": []}));
         let claim = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}\nspec:\n  \
                      accessModes: [ReadWriteOnce]\n  storageClassName: none\n  resources: {requests: {storage: 1Gi}}\n";
@@ -382,4 +396,67 @@ async fn why_stream_follows_changes() {
         assert_eq!(next().await, json!({"items": [], "servers": servers}));
     })
     .await;
+}
+
+#[tokio::test]
+async fn status_stream_has_the_findings_and_counts_of_the_command() {
+    let stead = Stead::start().await;
+    with_ui(&stead, async |out| {
+        let mut socket = Browser::open(out).await.connect("/stead/why?namespace=default").await;
+        assert_eq!(next_with(&mut socket, "status").await["status"]["findings"], json!([]));
+        stead.ok("create secret generic db --from-literal=password=swordfish").await;
+        let streamed = next_with(&mut socket, "status").await["status"].take();
+        assert_eq!(streamed["findings"][0]["object"], "secret/db", "{streamed}");
+        let printed: Value =
+            serde_json::from_str(&stead.ok("status -n default -o json").await).expect("JSON");
+        for (key, value) in streamed.as_object().expect("an object") {
+            assert_eq!(printed[key], *value, "{key}");
+        }
+        stead.ok("delete secret db").await;
+        assert_eq!(next_with(&mut socket, "status").await["status"]["findings"], json!([]));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn log_stream_ends_with_the_error_of_the_command() {
+    let stead = Stead::start().await;
+    with_ui(&stead, async |out| {
+        let browser = Browser::open(out).await;
+        for (argument, error) in
+            [("gone", "pods \"gone\" not found"), ("--kubeconfig", "unexpected argument")]
+        {
+            let mut socket = browser.connect(&format!("/stead/logs?argument={argument}")).await;
+            let message = next_with(&mut socket, "stderr").await;
+            assert!(message["stderr"].as_str().expect("text").contains(error), "{message}");
+            assert_eq!(next_with(&mut socket, "exitCode").await, json!({"exitCode": 1}));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn advice_names_the_missing_permission() {
+    let stead = Stead::start().await;
+    stead.ok("create role reader --verb=get --resource=pods/log").await;
+    stead.ok("create rolebinding reader --role=reader --user=jane").await;
+    let out = Buffer::default();
+    let script = async {
+        let browser = Browser::open(&out).await;
+        for (command, expected) in [
+            ("stead+logs+db-0", json!({})),
+            ("stead+logs+db-0+-n+shop", json!({"denied": "get pods/log in namespace shop"})),
+            ("stead+rollout+undo+sts%2Fdb", json!({"denied": "patch statefulsets in namespace default"})),
+            (
+                "echo+%22kind%22:%22Service%22+%7C+stead+apply+-f+-",
+                json!({"denied": "create services in namespace default"}),
+            ),
+            ("stead+protect+--backup-to+DIR", json!({"denied": "create backuprepositories"})),
+            ("stead+node+off+b", json!({"denied": "administer the cluster"})),
+        ] {
+            let response = browser.get(&format!("/stead/advice?command={command}")).await;
+            assert_eq!(response.lines().last(), Some(&*expected.to_string()), "{command}");
+        }
+    };
+    stead.during(&["ui", "--no-browser", "--listen=127.0.0.1:0", "--as=jane"], &out, script).await;
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use plan_core::backup_coverage::ReportedCoverage;
 use risks::{Level, Notice, Report, Subject};
 use serde_json::{Value, json};
 use storage_plan::backup::API_VERSION;
@@ -130,12 +131,18 @@ pub(crate) async fn add_coverage(
     namespace: Option<&str>,
     world: &mut plan_core::World,
 ) -> Result<(), Error> {
-    let report = fetch_optional(session, &collection(namespace).with("backups", "true")).await?;
-    for risks::BackupState { subject, coverage } in report.backups {
-        let key = plan_core::Key::new(&subject.namespace, &subject.name);
-        world.reported_coverage.insert((subject.kind, key), coverage);
-    }
+    world.reported_coverage = coverage(session, namespace).await?;
     Ok(())
+}
+
+/// Returns the leader's answers to whether workloads are backed up.
+pub(super) async fn coverage(session: &Session, namespace: Option<&str>) -> Result<ReportedCoverage, Error> {
+    let report = fetch_optional(session, &collection(namespace).with("backups", "true")).await?;
+    let entries = report.backups.into_iter().map(|risks::BackupState { subject, coverage }| {
+        let key = plan_core::Key::new(&subject.namespace, &subject.name);
+        ((subject.kind, key), coverage)
+    });
+    Ok(entries.collect())
 }
 
 /// Returns the losses that would destroy all data of a workload, because its backups are in the cluster too.

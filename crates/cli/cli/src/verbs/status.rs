@@ -1,17 +1,16 @@
 //! `status`: prints on one screen what is broken or unprotected, and the next command for each.
 
-use std::collections::BTreeSet;
+pub(super) mod reports;
 
 use explain::status;
 pub use explain::status::{Category, Finding};
-use jiff::Timestamp;
-use plan_core::World;
-use plan_core::operator::{Kinds, definition};
 use serde_json::{Value, json};
-use storage_plan::protection::OtherData;
+use storage_plan::restore::deleted::Deleted;
 
+use self::reports::{Reports, operator_kinds};
 use super::why::fetch::{ClusterState, fetch};
 use super::why::snapshots::Snapshots;
+use crate::data::restore::deleted;
 use crate::error::Error;
 use crate::output::Format;
 use crate::session::Session;
@@ -43,28 +42,29 @@ impl Status {
         let namespace = self.scope(session).await?;
         let ClusterState { world, events } =
             fetch(session, namespace, namespace.is_none(), &Value::Null, Snapshots::Unfinished).await?;
-        let mut found = status::evaluate(&world, &events, namespace, Timestamp::now());
-        add_total_losses(session, &world, namespace, &mut found.findings).await?;
-        found.findings.extend(status::stock_servers(&world, namespace));
-        found.findings.extend(failing_resources(session, &world, namespace).await);
+        let reports = Reports::fetch(session, namespace, operator_kinds(&world)).await?;
+        let mut found = reports.evaluate(session, &world, &events, namespace);
         if namespace.is_none() {
-            found.findings.extend(self.host.iter().cloned());
+            let with_flags =
+                |own: &Finding| Finding { command: session.flags.add_to(&own.command), ..own.clone() };
+            found.findings.extend(self.host.iter().map(with_flags));
+            found.findings.sort_by_key(|finding| finding.category);
         }
-        found.findings.sort_by_key(|finding| finding.category);
-        for finding in &mut found.findings {
-            finding.command = session.flags.add_to(&finding.command);
-        }
+        let deleted = deleted::fetch(session, namespace).await;
         let is_broken = found.findings.iter().any(|finding| finding.category == Category::Broken);
         match &self.output {
             Some(Format::Data(format)) => {
                 let mut data = json!(found);
                 data["healthy"] = (!is_broken).into();
+                data["deleted"] = json!(deleted);
                 session.print(format.print(&data)?)?;
             }
             Some(Format::Name) => {
                 return Err(Error::plain("status has no names to print: use -o json, yaml or jsonpath=…"));
             }
-            None | Some(Format::Wide) => session.print_report(self.render(&found, namespace))?,
+            None | Some(Format::Wide) => {
+                session.print_report(self.render(session, &found, &deleted, namespace))?
+            }
         }
         if is_broken { Err(Error::Exit(1)) } else { Ok(()) }
     }
@@ -85,7 +85,13 @@ impl Status {
         }
     }
 
-    fn render(&self, found: &status::Status, namespace: Option<&str>) -> String {
+    fn render(
+        &self,
+        session: &Session,
+        found: &status::Status,
+        deleted: &[Deleted],
+        namespace: Option<&str>,
+    ) -> String {
         let mut entries: Vec<Vec<&Finding>> = Vec::new();
         for finding in &found.findings {
             let is_same = |other: &Finding| {
@@ -116,6 +122,11 @@ impl Status {
                 text += &format!("  {} more: add --all\n", own.len() - shown);
             }
         }
+        if !found.starting.is_empty() {
+            let names = found.starting.iter().map(|one| qualified(&one.namespace, &one.object, namespace));
+            text += &format!("Starting: {}\n", list(names, if self.all { usize::MAX } else { MAX_OBJECTS }));
+        }
+        text += &deleted::render(session, deleted, namespace, self.all);
         if !found.branches.is_empty() {
             text += "Branches:\n";
             text.extend(
@@ -126,70 +137,29 @@ impl Status {
     }
 }
 
+/// Adds the namespace to an object's name, unless it is the current one.
+fn qualified(namespace: &str, object: &str, current: Option<&str>) -> String {
+    if namespace.is_empty() || namespace == current.unwrap_or("default") {
+        object.to_owned()
+    } else {
+        format!("{object} ({namespace})")
+    }
+}
+
+/// Joins the first names, and counts the others.
+fn list(names: impl ExactSizeIterator<Item = String>, limit: usize) -> String {
+    let more = names.len().saturating_sub(limit);
+    let first = names.take(limit).collect::<Vec<_>>().join(", ");
+    if more == 0 { first } else { format!("{first} and {more} more") }
+}
+
 /// Formats findings with the same message, and the command of the first.
 fn render_entry(findings: &[&Finding], current: Option<&str>) -> String {
-    let name = |finding: &&Finding| match &*finding.namespace {
-        own if own.is_empty() || own == current.unwrap_or("default") => finding.object.clone(),
-        own => format!("{} ({own})", finding.object),
-    };
-    let mut objects = Vec::from_iter(findings.iter().take(MAX_OBJECTS).map(name)).join(", ");
-    if findings.len() > MAX_OBJECTS {
-        objects += &format!(" and {} more", findings.len() - MAX_OBJECTS);
-    }
+    let names = findings.iter().map(|finding| qualified(&finding.namespace, &finding.object, current));
+    let objects = list(names, MAX_OBJECTS);
     let Finding { object, message, command, .. } = findings[0];
     // A message may begin with its object, and a finding about the cluster has none.
     let rest = message.strip_prefix(object).filter(|rest| object.is_empty() || rest.starts_with([' ', ':']));
     let line = rest.map_or_else(|| format!("{objects}: {message}"), |rest| format!("{objects}{rest}"));
     format!("  {line}\n    → {command}\n")
-}
-
-/// Adds the workloads whose backups would not survive the cluster, including those of operators.
-async fn add_total_losses(
-    session: &Session,
-    world: &World,
-    namespace: Option<&str>,
-    findings: &mut Vec<Finding>,
-) -> Result<(), Error> {
-    for risk in super::risks::total_losses(session, namespace).await? {
-        let ns = &risk.subject.namespace;
-        let object = format!("{}/{}", risk.subject.kind.to_lowercase(), risk.subject.name);
-        let is_reported = findings.iter().any(|known| {
-            known.category == Category::Unprotected && known.object == object && known.namespace == *ns
-        });
-        if !is_reported && !plan_core::namespaces::is_disposable(world, ns) {
-            let message = format!("losing all nodes loses {}", risk.data_loss.text);
-            findings.push(
-                Finding::new(Category::Unprotected, message, "protect --backup-to s3://BUCKET/FOLDER")
-                    .about(ns, object),
-            );
-        }
-    }
-    Ok(())
-}
-
-/// Returns a finding for each custom resource whose operator reports a failure: those with data, and those of known
-/// operators, which may have failed before they got a PVC.
-async fn failing_resources(session: &Session, world: &World, namespace: Option<&str>) -> Vec<Finding> {
-    let known = Kinds::of(world);
-    let mut kinds = BTreeSet::new();
-    for data in OtherData::all(world) {
-        kinds.extend(data.resource().map(|resource| format!("{}.{}", resource.kind, resource.group)));
-    }
-    for kind in known.iter().filter(|kind| kind.has_parts()) {
-        if world.is_hidden("CustomResourceDefinition") || definition(world, kind.group, kind.kind).is_some() {
-            kinds.insert(format!("{}.{}", kind.kind.to_lowercase(), kind.group));
-        }
-    }
-    let mut findings = Vec::new();
-    for kind in kinds {
-        // The kind may be missing, or hidden from this user.
-        if let Ok(resource) = session.resource(&kind).await
-            && let Ok(list) = session.api.quiet().get(&resource.collection(namespace)).await
-        {
-            findings.extend(
-                list["items"].as_array().into_iter().flatten().filter_map(status::of_custom_resource),
-            );
-        }
-    }
-    findings
 }

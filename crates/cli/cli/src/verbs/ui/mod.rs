@@ -4,11 +4,14 @@
 //! responses of the API or of pods are never rendered as pages ([`response`]).
 
 mod access;
+mod advice;
 mod browser;
 mod commands;
 mod download;
 mod files;
 mod lines;
+mod logs;
+mod query;
 mod reasons;
 mod response;
 mod server;

@@ -1,21 +1,21 @@
-//! `/stead/why`: streams the output of `stead why -o json` whenever it changes.
+//! `/stead/why`: streams the output of `stead why` and `stead status` whenever it changes.
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use percent_encoding::percent_decode_str;
 use serde_json::json;
+use stead_console::Out;
 
 use super::lines::{self, send};
+use super::query;
 use super::response::{Content, status_of};
 use crate::session::Session;
 use crate::verbs::why::follow_reasons;
 
 /// Handles `/stead/why?namespace=NS`. Without a namespace, it covers all namespaces.
 pub(super) fn handle(session: &Session, request: Request<Incoming>) -> Response<Content> {
-    let query = request.uri().query().unwrap_or_default();
-    let namespace = query.split('&').find_map(|pair| pair.strip_prefix("namespace=")).unwrap_or_default();
-    let namespace = percent_decode_str(namespace).decode_utf8_lossy().into_owned();
-    let session = session.with_namespace(None, session.out.clone(), session.err.clone());
+    let namespace = query::values(&request, "namespace").pop().unwrap_or_default();
+    // The stream reports an outage itself, so the warnings of its requests would only fill the terminal.
+    let session = session.with_namespace(None, Out::null(), Out::null());
     lines::respond(request, async move |lines| {
         let namespace = Some(namespace.as_str()).filter(|namespace| !namespace.is_empty());
         follow_reasons(&session, namespace, async |update| match update {

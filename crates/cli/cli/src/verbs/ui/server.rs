@@ -18,7 +18,7 @@ use super::response::{
     Content, as_data, buffered, content, failure, json, status_error, with_security_headers,
 };
 use super::tasks::Tasks;
-use super::{download, files, reasons, watches, yaml};
+use super::{advice, download, files, logs, query, reasons, watches, yaml};
 use crate::api::Url;
 use crate::error::Error;
 use crate::gateway::forward_request;
@@ -84,6 +84,11 @@ impl Server {
             (&Method::GET, "/stead/session") => self.session_info().await,
             (&Method::GET, "/stead/watch") => watches::handle(&self.session.api, request),
             (&Method::GET, "/stead/why") => reasons::handle(&self.session, request),
+            (&Method::GET, "/stead/logs") => logs::handle(&self.session, request),
+            (&Method::GET, "/stead/advice") => {
+                let command = query::values(&request, "command").pop().unwrap_or_default();
+                respond(advice::handle(&self.session, &command).await)
+            }
             (&Method::POST, "/stead/run") => match read_command(request).await {
                 Ok(command) => respond(Ok(commands::run(&self.session, command).await)),
                 Err(response) => *response,

@@ -3,10 +3,10 @@
 use futures::future::join_all;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
-use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 use super::lines::{self, Lines, send};
+use super::query;
 use super::response::{Content, status_error, status_of};
 use crate::api::{Api, Url};
 use crate::follow::{WatchUpdate, follow_with_retry};
@@ -16,9 +16,7 @@ const MAX_LISTS: usize = 64;
 
 /// Handles `/stead/watch?path=P&path=P…`.
 pub(super) fn handle(api: &Api, request: Request<Incoming>) -> Response<Content> {
-    let query = request.uri().query().unwrap_or_default();
-    let paths = query.split('&').filter_map(|pair| pair.strip_prefix("path="));
-    let paths: Vec<String> = paths.map(|path| percent_decode_str(path).decode_utf8_lossy().into()).collect();
+    let paths = query::values(&request, "path");
     if paths.is_empty() || paths.len() > MAX_LISTS {
         let message = format!("name 1 to {MAX_LISTS} lists, each as path=/apis/…");
         return status_error(StatusCode::BAD_REQUEST, &message);

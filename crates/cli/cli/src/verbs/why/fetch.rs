@@ -115,17 +115,12 @@ pub(crate) async fn fetch(
             session.eprintln(format!("Warning: leaving out a {} that cannot be read: {error}", kind.1))?;
         }
     }
-    if let Some(own) = namespace.filter(|_| world.is_hidden("Namespace")) {
-        add_if_branch(session, own, &mut world).await;
-    }
+    add_if_branch(session, namespace, &mut world).await;
     if snapshots == Snapshots::Unfinished {
         add_referenced(session, namespace, &mut world).await?;
     }
-    if world.nodes.iter().any(|node| is_marked_not_ready(node)) {
-        node_leases(session, &mut world).await?;
-    }
-    let has_data = !world.claims.is_empty() || !world.stateful_sets.is_empty();
-    if has_data && ["BackupRepository", "Node"].iter().any(|kind| world.is_hidden(kind)) {
+    add_node_leases(session, &mut world).await?;
+    if needs_reported_coverage(&world) {
         crate::verbs::risks::add_coverage(session, namespace, &mut world).await?;
     }
     let events = events(session, namespace, of_cluster).await?;
@@ -135,8 +130,15 @@ pub(crate) async fn fetch(
     Ok(ClusterState { world, events })
 }
 
-/// Adds the user's Namespace if it is a branch, whose data needs no protection.
-async fn add_if_branch(session: &Session, namespace: &str, world: &mut World) {
+/// Returns whether only the leader can tell which data is backed up.
+pub(super) fn needs_reported_coverage(world: &World) -> bool {
+    let has_data = !world.claims.is_empty() || !world.stateful_sets.is_empty();
+    has_data && ["BackupRepository", "Node"].iter().any(|kind| world.is_hidden(kind))
+}
+
+/// Adds the user's Namespace if it cannot be listed and is a branch, whose data needs no protection.
+pub(super) async fn add_if_branch(session: &Session, namespace: Option<&str>, world: &mut World) {
+    let Some(namespace) = namespace.filter(|_| world.is_hidden("Namespace")) else { return };
     if let Ok(found) = session.api.quiet().get(&Url::new(format!("/api/v1/namespaces/{namespace}"))).await
         && found.label(stead_api::branch::LABEL).is_some()
     {
@@ -144,8 +146,11 @@ async fn add_if_branch(session: &Session, namespace: &str, world: &mut World) {
     }
 }
 
-/// Fetches the node Leases with their fencing timeouts, if permitted.
-async fn node_leases(session: &Session, world: &mut World) -> Result<(), Error> {
+/// Fetches the node Leases with their fencing timeouts, if a node is not Ready and the user is permitted to.
+pub(super) async fn add_node_leases(session: &Session, world: &mut World) -> Result<(), Error> {
+    if !world.nodes.iter().any(|node| is_marked_not_ready(node)) {
+        return Ok(());
+    }
     let Some(known) = registry::by_gvk(LEASE.0, LEASE.1) else { return Ok(()) };
     match session.api.quiet().get(&Resource::from(known).collection(Some(LEASE_NAMESPACE))).await {
         Ok(list) => {

@@ -1,4 +1,6 @@
-//! Keeps the output of `why` for a namespace current through watches.
+//! Keeps the output of `why` and `status` current through watches.
+
+mod poller;
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -11,28 +13,39 @@ use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Event;
 use plan_core::{Key, KindName, World};
 use registry::GC_KINDS;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::mpsc::{self, Sender};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::fetch::{CLUSTER_WIDE_KINDS, NAMESPACE_DELETION_KINDS, NODE, may_be_hidden, readable_scope};
+use self::poller::{Poller, Responses};
+use super::fetch::{
+    CLUSTER_WIDE_KINDS, NAMESPACE_DELETION_KINDS, NODE, add_if_branch, add_node_leases, may_be_hidden,
+    readable_scope,
+};
 use super::snapshots::{Snapshots, add_referenced};
 use super::{as_data, crash_logs, items, survey_waiting};
-use crate::api::{Api, Url};
+use crate::api::{Api, Url, segment};
 use crate::error::Error;
 use crate::follow::{WatchUpdate, follow_with_retry};
 use crate::resource::Resource;
 use crate::session::Session;
+use crate::verbs::status::reports::Reports;
 
 /// The number of buffered watch updates.
 const CHANNEL_CAPACITY: usize = 64;
 /// The minimum interval between refreshes, which batches bursts of changes.
 const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause after a refresh is at least this multiple of its duration.
+const IDLE_FACTOR: u32 = 4;
 /// The refresh interval while an object is waiting, because explanations include durations.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// The refresh interval while no object is waiting.
+const IDLE_INTERVAL: Duration = Duration::from_mins(1);
+/// The interval between checks that the user still has access.
+const ACCESS_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for reading the logs of failed containers.
 const LOG_TIMEOUT: Duration = Duration::from_secs(1);
-/// The timeout for fetching the finished snapshots that other objects refer to.
+/// The timeout for fetching the objects that are not watched.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Events are cached separately from the world.
@@ -51,8 +64,8 @@ struct Source {
 
 type SourceUpdate = (usize, Result<WatchUpdate, Error>);
 
-/// Calls `on_change` with the output of `why -o json`, initially and on every change. Returns when the callback breaks
-/// or the server rejects a request.
+/// Calls `on_change` with the output of `why -o json`, and with that of `status -o json` under the key `status`,
+/// initially and on every change. Returns when the callback breaks or the server rejects a request.
 pub(crate) async fn follow_reasons(
     session: &Session,
     namespace: Option<&str>,
@@ -64,24 +77,49 @@ pub(crate) async fn follow_reasons(
     let follow = |index: usize| feed(&api, &sources[index].url, index, updates.clone());
     let mut view = View::new(session, namespace, &sources);
     let mut followers: FuturesUnordered<_> = view.unlisted.iter().map(|index| follow(*index)).collect();
+    let mut poller = Poller::new(session, namespace);
+    let mut denial = Box::pin(wait_for_denial(&api, namespace));
     loop {
+        let mut outputs = Vec::new();
         tokio::select! {
             biased;
+            error = &mut denial => outputs.push(Err(error)),
             Some(()) = followers.next() => {}
-            () = view.is_due() => {
-                if let Some(output) = view.refresh().await && on_change(Ok(output)).await.is_break() {
-                    return;
-                }
-            }
+            responses = poller.next(&view.world), if view.unlisted.is_empty() => match responses {
+                Ok(responses) => view.set_reports(responses),
+                Err(error) => outputs.push(Err(error)),
+            },
+            () = view.is_due() => outputs.extend(view.refresh().await.into_iter().map(Ok)),
             Some((index, update)) = coming.recv() => {
                 if let Err(error) = view.apply(index, update).await {
-                    let is_final = error.is_permanent();
-                    if on_change(Err(error)).await.is_break() || is_final {
-                        return;
-                    }
+                    // Its requests have failed too, and would report nothing.
+                    poller = Poller::new(session, namespace);
+                    outputs.push(Err(error));
+                } else if sources[index].kind != EVENT {
+                    poller.invalidate();
                 }
                 followers.extend(view.further_sources().into_iter().map(follow));
             }
+        }
+        for output in outputs {
+            let is_final = output.as_ref().is_err_and(Error::is_permanent);
+            if on_change(output).await.is_break() || is_final {
+                return;
+            }
+        }
+    }
+}
+
+/// Returns the error once the user may no longer list pods. Servers authorize a watch only at its start.
+async fn wait_for_denial(api: &Api, namespace: Option<&str>) -> Error {
+    let scope = namespace.map(|namespace| format!("/namespaces/{}", segment(namespace))).unwrap_or_default();
+    let one_pod = Url::new(format!("/api/v1{scope}/pods")).with("limit", "1");
+    loop {
+        sleep(ACCESS_INTERVAL).await;
+        if let Err(error) = api.get(&one_pod).await
+            && error.is_permanent()
+        {
+            return error;
         }
     }
 }
@@ -105,10 +143,12 @@ struct View<'a> {
     follows_namespace_deletion: bool,
     world: World,
     events: Vec<Event>,
-    last_sent: Value,
+    /// `None` until the first responses since the server became reachable.
+    reports: Option<Reports>,
+    last_sent: Vec<Value>,
     /// Whether the loss of the server was reported.
     is_disconnected: bool,
-    last_refresh: Instant,
+    earliest_refresh: Instant,
     next_refresh: Instant,
 }
 
@@ -130,9 +170,10 @@ impl<'a> View<'a> {
             follows_namespace_deletion: false,
             world,
             events,
-            last_sent: Value::Null,
+            reports: None,
+            last_sent: Vec::new(),
             is_disconnected: false,
-            last_refresh: now,
+            earliest_refresh: now,
             next_refresh: now,
         }
     }
@@ -145,17 +186,38 @@ impl<'a> View<'a> {
         sleep_until(self.next_refresh).await;
     }
 
-    /// Recomputes the output. Returns `None` if it is unchanged.
-    async fn refresh(&mut self) -> Option<Value> {
+    fn set_reports(&mut self, responses: Responses) {
+        self.reports = Some(responses.reports);
+        self.world.reported_coverage = responses.coverage;
+        self.next_refresh = self.earliest_refresh;
+    }
+
+    /// Recomputes the outputs, and returns those that have changed.
+    async fn refresh(&mut self) -> Vec<Value> {
         // The watches report an unreachable server, and the next refresh tries again.
-        let _ = timeout(FETCH_TIMEOUT, add_referenced(self.session, self.namespace, &mut self.world)).await;
-        let now = Instant::now();
-        self.last_refresh = now;
-        self.next_refresh = now + REFRESH_INTERVAL;
-        self.is_disconnected = false;
+        let _ = timeout(FETCH_TIMEOUT, self.add_unwatched()).await;
+        let started = Instant::now();
         let found = survey_waiting(self.session, &self.world, &self.events, None, self.namespace);
-        let output = as_data(&self.world, &found);
-        (output != self.last_sent).then(|| self.last_sent.clone_from(&output)).map(|()| output)
+        let mut outputs = vec![as_data(&self.world, &found)];
+        if let Some(reports) = &self.reports {
+            let status = reports.evaluate(self.session, &self.world, &self.events, self.namespace);
+            outputs.push(json!({"status": status}));
+        }
+        let now = Instant::now();
+        self.earliest_refresh = now + DEBOUNCE_INTERVAL.max(started.elapsed() * IDLE_FACTOR);
+        self.next_refresh = now + if found.waiting.is_empty() { IDLE_INTERVAL } else { REFRESH_INTERVAL };
+        self.is_disconnected = false;
+        let changed = outputs.iter().filter(|output| !self.last_sent.contains(output)).cloned().collect();
+        self.last_sent = outputs;
+        changed
+    }
+
+    async fn add_unwatched(&mut self) -> Result<(), Error> {
+        if self.last_sent.is_empty() {
+            add_if_branch(self.session, self.namespace, &mut self.world).await;
+        }
+        add_referenced(self.session, self.namespace, &mut self.world).await?;
+        add_node_leases(self.session, &mut self.world).await
     }
 
     async fn apply(&mut self, index: usize, update: Result<WatchUpdate, Error>) -> Result<(), Error> {
@@ -170,13 +232,14 @@ impl<'a> View<'a> {
             Err(error) => {
                 // Resend the output after reconnecting. Every watch fails, so report the outage only once.
                 self.unlisted.insert(index);
-                self.last_sent = Value::Null;
+                self.reports = None;
+                self.last_sent.clear();
                 let is_new = !std::mem::replace(&mut self.is_disconnected, true);
                 return if is_new || error.is_permanent() { Err(error) } else { Ok(()) };
             }
         }
         self.unlisted.remove(&index);
-        self.next_refresh = self.next_refresh.min(self.last_refresh + DEBOUNCE_INTERVAL);
+        self.next_refresh = self.earliest_refresh;
         Ok(())
     }
 
