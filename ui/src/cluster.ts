@@ -28,8 +28,7 @@ export class Cluster extends LiveState {
   }
 
   workloads(now: number): Workload[] {
-    const system = this.stores.get("kube-system");
-    return [...this.stores.values()].flatMap((store) => workloadsOf(store, now, system, this.coverage));
+    return [...this.stores.values()].flatMap((store) => workloadsOf(store, now, this.status));
   }
 
   protected replace(resource: Resource, items: KubeObject[]): void {
@@ -43,12 +42,19 @@ export class Cluster extends LiveState {
   }
 
   protected override onListError(resource: Resource, error: HttpError): void {
-    if (resource === "pods" && error.code === 403 && this.onlyNamespace === undefined) {
-      this.onlyNamespace = this.session.namespace;
-      this.watch(RESOURCES, this.onlyNamespace);
-    } else {
-      super.onListError(resource, error);
-    }
+    if (resource !== "pods" || !this.narrowAfter(error)) super.onListError(resource, error);
+  }
+
+  protected override onDenied(error: HttpError): void {
+    if (!this.narrowAfter(error)) super.onDenied(error);
+  }
+
+  /** Falls back to the session's namespace if the pods of all are forbidden. Returns whether it did. */
+  private narrowAfter(error: HttpError): boolean {
+    if (error.code !== 403 || this.onlyNamespace !== undefined) return false;
+    this.onlyNamespace = this.session.namespace;
+    this.watch(RESOURCES, this.onlyNamespace);
+    return true;
   }
 
   private storeOf({ metadata: { namespace = "" } }: KubeObject): Store {

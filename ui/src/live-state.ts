@@ -1,15 +1,16 @@
-/** The state that all views have: watches, their errors, and the explanations of `stead why`. */
+/** The state that all views have: watches, their errors, and the output of `stead why` and `stead status`. */
 
-import { coverageOf, pollCoverage } from "./data/coverage.ts";
-import type { Backup, KubeObject } from "./data/objects.ts";
+import type { KubeObject } from "./data/objects.ts";
 import { fetchPermissions, type Permissions } from "./data/permissions.ts";
 import { HttpError, request, type Session } from "./data/server.ts";
+import type { StatusReport } from "./data/status.ts";
 import type { Resource, Store } from "./data/store.ts";
-import { watchExplanations, watchResources, type Cause, type Servers } from "./data/watch.ts";
+import { watchReports, watchResources, type Cause, type Servers } from "./data/watch.ts";
+import { StatusIndex } from "./model/findings.ts";
 import { isProblem } from "./model/health.ts";
 import type { Workload } from "./model/workload.ts";
 
-/** Health and silences also depend on the time, so views are rendered at least once in this many milliseconds. */
+/** Silences also depend on the time, so views are rendered at least once in this many milliseconds. */
 const REFRESH_INTERVAL = 10_000;
 /** The limit on the causes that a workload's explanation takes from its Jobs and pods. */
 const MAX_PART_CAUSES = 2;
@@ -28,8 +29,12 @@ export abstract class LiveState {
   /** The store whose frames render the view. */
   abstract readonly store: Store;
   connection: "connecting" | "open" | "lost" = "connecting";
-  /** The error that ended the session. */
-  sessionError: string | undefined;
+  /** The reason why the user has no access, or has lost it. Nothing that was loaded earlier is shown then. */
+  denial: string | undefined;
+  /** The last report of `stead status`. */
+  status: StatusIndex | undefined;
+  /** The reason why that report is missing or outdated. */
+  statusError: HttpError | undefined;
   /** Resources that cannot be listed, with the API's error. */
   readonly listErrors = new Map<Resource, HttpError>();
   readonly listed = new Set<Resource>();
@@ -42,8 +47,6 @@ export abstract class LiveState {
   permissions: Permissions = new Set();
   /** The ID of the last task that the user has started here. */
   lastTask: number | undefined;
-  /** Whether each workload is backed up. */
-  protected coverage = coverageOf([]);
   private causes = new Map<string, Cause[]>();
   private watches: (() => void)[] = [];
   private readonly timer = window.setInterval(() => this.store.changed(), REFRESH_INTERVAL);
@@ -61,6 +64,11 @@ export abstract class LiveState {
   close(): void {
     window.clearInterval(this.timer);
     for (const stop of this.watches) stop();
+  }
+
+  /** Whether the objects and the findings are up to date. */
+  get isCurrent(): boolean {
+    return this.connection === "open" && this.status !== undefined && this.statusError === undefined;
   }
 
   /** Returns the reasons that an object is waiting, if any. */
@@ -97,14 +105,16 @@ export abstract class LiveState {
     this.listErrors.set(resource, error);
   }
 
+  /** Called when the user may not list the pods that are watched. */
+  protected onDenied({ code, message }: HttpError): void {
+    this.denial = code === 401 ? `The cluster no longer accepts your credentials: ${message}` : message;
+  }
+
   /** Watches one namespace, or all. Replaces the previous watches. */
   protected watch(resources: Resource[], namespace: string | undefined): void {
     for (const stop of this.watches) stop();
     this.listErrors.clear();
-    const backups = this.session.isStead ? pollCoverage(namespace, (coverage) => {
-      this.coverage = coverage;
-      this.invalidate();
-    }) : undefined;
+    this.statusError = undefined;
     const objects = watchResources(resources, namespace, {
       onState: (state) => {
         this.connection = state;
@@ -124,18 +134,36 @@ export abstract class LiveState {
         this.replace(resource, items);
         this.invalidate();
       },
-      onObject: (resource, object, deleted) => {
-        this.apply(resource, object, deleted);
-        if (resource === "backups" && (object as Backup).status?.completionTime) backups?.refresh();
+      onObject: (resource, object, deleted) => this.apply(resource, object, deleted),
+    });
+    const reports = watchReports(namespace, {
+      onWhy: ({ items, hidden, servers }) => {
+        if (this.denial !== undefined) {
+          // The watches of objects may have ended while the user had no access.
+          this.denial = undefined;
+          this.watch(resources, namespace);
+        }
+        this.hidden = hidden ?? [];
+        this.servers = servers;
+        this.causes = new Map(items.map((item) => [keyOf(item), item.causes]));
+        this.invalidate();
+      },
+      onStatus: (report) => this.setStatus(report),
+      onError: (error) => {
+        this.statusError = error;
+        if (error.code === 401 || error.code === 403) this.onDenied(error);
+        this.store.changed();
       },
     });
-    const explanations = watchExplanations(namespace, ({ items, hidden, servers }) => {
-      this.hidden = hidden ?? [];
-      this.servers = servers;
-      this.causes = new Map(items.map((item) => [keyOf(item), item.causes]));
-      this.invalidate();
-    });
-    this.watches = [objects, explanations, () => backups?.stop()];
+    this.watches = [objects, reports];
+  }
+
+  private setStatus(report: StatusReport): void {
+    // The other findings and the counts are about stead's backups and alerts.
+    const findings = report.findings.filter(({ category }) => category === "broken");
+    this.status = new StatusIndex(this.session.isStead ? report : { ...report, findings, data: [] });
+    this.statusError = undefined;
+    this.invalidate();
   }
 
   /** Stops reconnecting and shows the server's error if the session is invalid, as after a restart of `stead ui`. */
@@ -144,7 +172,7 @@ export abstract class LiveState {
       await request("/stead/session");
     } catch (error) {
       if (!(error instanceof HttpError) || error.code !== 401) return;
-      this.sessionError = error.message;
+      this.denial ??= error.message;
       this.close();
       this.store.changed();
     }

@@ -48,7 +48,7 @@ export class Page extends LiveState {
   }
 
   workloads(): Workload[] {
-    return workloadsOf(this.store, Date.now(), this.system, this.coverage);
+    return workloadsOf(this.store, Date.now(), this.status);
   }
 
   /** Returns the Backups that cover this namespace. */

@@ -49,7 +49,10 @@ export function openTerminal(parent: HTMLElement, path: string, ended: (why: str
   socket.onclose = () => ended(reason);
   terminal.onData((text) => send(STDIN ?? 0, text));
   terminal.onResize(size);
-  const observer = new ResizeObserver(() => fit.fit());
+  const observer = new ResizeObserver(() => {
+    // A hidden terminal has no size.
+    if (parent.checkVisibility()) fit.fit();
+  });
   observer.observe(parent);
   return () => {
     socket.onclose = null;

@@ -66,7 +66,7 @@ export function fetchTimeline(namespace: string, query: Query): Promise<{ items:
   return requestJson(path("timelines", namespace, query));
 }
 
-export function fetchRisks(namespace: string | undefined, query: Query): Promise<{ items: Risk[]; backups?: unknown[] }> {
+export function fetchRisks(namespace: string | undefined, query: Query): Promise<{ items: Risk[] }> {
   return requestJson(path("risks", namespace, query));
 }
 

@@ -104,13 +104,15 @@ export function follow(path: string, handlers: StreamHandlers): () => void {
     timer = undefined;
     const opened = new WebSocket(new URL(path, location.href.replace(/^http/, "ws")));
     socket = opened;
+    const started = Date.now();
     opened.onmessage = (event) => {
-      backoff = INITIAL_BACKOFF;
       for (const text of String(event.data).split("\n")) if (text !== "") handlers.onLine(text);
     };
     opened.onopen = () => handlers.onState("open");
     opened.onclose = () => {
       if (stopped) return;
+      // A stream that ends at once, as after an error message, keeps its backoff.
+      if (Date.now() - started > MAX_BACKOFF) backoff = INITIAL_BACKOFF;
       handlers.onState("lost");
       timer = window.setTimeout(connect, backoff);
       backoff = Math.min(backoff * 2, MAX_BACKOFF);

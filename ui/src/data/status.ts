@@ -1,6 +1,10 @@
-/** Reads the findings and the branches of `stead status`. */
+/** The output of `stead status -o json`. */
 
-import { runUnchecked } from "./server.ts";
+export interface ObjectName {
+  namespace: string;
+  /** `KIND/NAME`, in lower case. */
+  object: string;
+}
 
 export interface Finding {
   category: "broken" | "unprotected" | "advice";
@@ -9,6 +13,8 @@ export interface Finding {
   object?: string;
   message: string;
   command: string;
+  /** The workloads that have this problem. */
+  affects?: ObjectName[];
 }
 
 export interface Branch {
@@ -21,17 +27,25 @@ export interface Branch {
   description: string;
 }
 
-interface Report {
-  /** The most urgent first. */
-  findings: Finding[];
-  branches?: Branch[];
+export interface LastBackup {
+  id: string;
+  time: string;
+  repository: string;
 }
 
-/** Returns the state of one namespace or of the cluster. */
-export async function fetchStatus(namespace: string | undefined): Promise<Report> {
-  const scope = namespace === undefined ? ["-A"] : ["-n", namespace];
-  // The command also exits with 1 if something is broken.
-  const { stdout, stderr } = await runUnchecked(["status", ...scope, "-o", "json"]);
-  if (stdout === "") throw new Error(stderr.trim());
-  return JSON.parse(stdout) as Report;
+/** A workload or PVC with data, and its backup or the reason why it has none. */
+export interface DataOwner extends ObjectName {
+  backup?: LastBackup;
+  problem?: { reason: string; message: string };
+}
+
+export interface StatusReport {
+  workloadsWithData: number;
+  backedUp: number;
+  data: DataOwner[];
+  /** The most urgent first. */
+  findings: Finding[];
+  /** The workloads that wait for pods to start or stop, and are not late. */
+  starting: ObjectName[];
+  branches?: Branch[];
 }

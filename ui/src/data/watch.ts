@@ -1,7 +1,8 @@
-/** Streams the object changes and `stead why` explanations of one namespace, or of all. */
+/** Streams the object changes and the output of `stead why` and `stead status` for one namespace, or of all. */
 
 import type { KubeObject } from "./objects.ts";
-import { follow } from "./server.ts";
+import { follow, HttpError } from "./server.ts";
+import type { StatusReport } from "./status.ts";
 import type { Resource } from "./store.ts";
 
 const [CORE, APPS, BATCH] = ["/api/v1", "/apis/apps/v1", "/apis/batch/v1"];
@@ -97,14 +98,27 @@ export interface WhyReport {
   servers?: Servers;
 }
 
-/** Calls `onUpdate` with the full report whenever it changes. */
-export function watchExplanations(namespace: string | undefined, onUpdate: (reasons: WhyReport) => void): () => void {
+export interface ReportHandlers {
+  onWhy: (report: WhyReport) => void;
+  onStatus: (report: StatusReport) => void;
+  /** Called when the reports are no longer current. The stream is retried. */
+  onError: (error: HttpError) => void;
+}
+
+interface ReportMessage extends Partial<WhyReport> {
+  status?: StatusReport;
+  error?: { code: number; message: string };
+}
+
+/** Passes each full report to its handler whenever it changes. Returns a function that stops the stream. */
+export function watchReports(namespace: string | undefined, handlers: ReportHandlers): () => void {
   return follow(`/stead/why?namespace=${encodeURIComponent(namespace ?? "")}`, {
     onState: () => undefined,
     onLine: (text) => {
-      const reasons = JSON.parse(text) as Partial<WhyReport>;
-      // A message without items is an error. Keep showing the previous report.
-      if (reasons.items) onUpdate(reasons as WhyReport);
+      const message = JSON.parse(text) as ReportMessage;
+      if (message.items) handlers.onWhy(message as WhyReport);
+      if (message.status) handlers.onStatus(message.status);
+      if (message.error) handlers.onError(new HttpError(message.error.code, message.error.message));
     },
   });
 }

@@ -1,7 +1,19 @@
 /** Selects and orders alerts. */
 
 import type { Alert } from "../data/objects.ts";
+import { objectKey } from "./findings.ts";
 import { compareHealth, type Health } from "./health.ts";
+
+/** Returns the object of an alert, named as in a finding. */
+export function subjectOf({ metadata: { namespace }, spec }: Alert): { namespace?: string; object: string } {
+  const { kind = "", name = "" } = spec?.subject ?? {};
+  // The alerts of nodes are in kube-system.
+  return { namespace: kind === "Node" ? undefined : namespace, object: `${kind.toLowerCase()}/${name}` };
+}
+
+export function alertKey(alert: Alert): string {
+  return objectKey(subjectOf(alert));
+}
 
 export function isSilenced({ status }: Alert, now: number): boolean {
   return Date.parse(status?.silencedUntil ?? "") > now;

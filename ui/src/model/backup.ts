@@ -4,13 +4,6 @@ import { groupBy, newestFirst, type Backup, type BackupSchedule } from "../data/
 import { compareHealth, type Health } from "./health.ts";
 import { compareNames } from "./text.ts";
 
-/** Returns what the newest complete backup of a workload's namespace reports about its data outside PVCs. */
-export function skippedPaths(type: string, namespace: string, name: string, backups: Backup[]): string | undefined {
-  const newest = backups.find(({ metadata, spec, status }) =>
-    status?.phase === "Completed" && (spec?.allNamespaces || metadata.namespace === namespace));
-  return newest?.status?.gaps?.find((gap) => gap.name === `${type}:${namespace}/${name}`)?.reason;
-}
-
 /** The backups of one scope to one repository. */
 export interface BackupSeries {
   /** A namespace, or "All namespaces". */

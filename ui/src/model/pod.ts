@@ -1,6 +1,6 @@
 /** Summarises a pod's status. */
 
-import type { ContainerStatus, Pod } from "../data/objects.ts";
+import type { ContainerStatus, Pod, PodTemplate } from "../data/objects.ts";
 
 /** The state that a status icon shows. */
 export type State = "ready" | "starting" | "warning" | "failed" | "terminating" | "done" | "empty";
@@ -15,6 +15,7 @@ export interface PodSummary {
 
 /** Container waiting reasons that are part of a normal start. */
 const STARTUP_REASONS = new Set(["ContainerCreating", "PodInitializing", "Pulling"]);
+const DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container";
 
 export function isReady(pod: Pod | undefined): boolean {
   return pod !== undefined && pod.metadata.deletionTimestamp === undefined && readyCondition(pod)?.status === "True";
@@ -65,6 +66,29 @@ function startupStatus(pod: Pod, containers: ContainerStatus[]): string {
   if (done < inits.length && inits.some((container) => container.state?.running)) return `Init ${done}/${inits.length}`;
   if (containers.length > 0 && containers.every((container) => container.state?.running)) return "Running, not ready";
   return "Starting";
+}
+
+/** Returns the container names: the default container first, and the init containers last. */
+export function containersOf({ metadata, spec }: Pod | PodTemplate): string[] {
+  const names = [...(spec?.containers ?? []), ...(spec?.initContainers ?? [])].map(({ name }) => name);
+  const preferred = (metadata as Pod["metadata"] | undefined)?.annotations?.[DEFAULT_CONTAINER];
+  return names.toSorted((a, b) => Number(b === preferred) - Number(a === preferred));
+}
+
+/**
+ * Returns the container whose log explains the state of some pods: one that has failed, or an init container that the
+ * others wait for. With `hasProblem`, a container that runs again after a crash counts too.
+ */
+export function blockingContainer(pods: Pod[], hasProblem: boolean): string | undefined {
+  const inits = pods.flatMap(({ status }) => status?.initContainerStatuses ?? []);
+  const all = [...inits, ...pods.flatMap(({ status }) => status?.containerStatuses ?? [])];
+  const crashTime = ({ lastState }: ContainerStatus) => lastState?.terminated?.finishedAt ?? "";
+  const crashed = all.filter(({ state, lastState, ready }) =>
+    state?.running && lastState?.terminated?.exitCode && (hasProblem || !ready));
+  const blocking = all.find((each) => failureReason(each) !== undefined)
+    ?? crashed.sort((a, b) => crashTime(b).localeCompare(crashTime(a)))[0]
+    ?? inits.find(({ state, ready }) => state?.running && !ready);
+  return blocking?.name;
 }
 
 /** The labels in which operators publish a pod's role, most specific first. */

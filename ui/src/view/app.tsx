@@ -36,17 +36,19 @@ export function App({ session }: { session: Session }): VNode {
     // The link that had the focus is gone.
     if (document.activeElement === document.body) main.current?.focus({ preventScroll: true });
   }, [namespace, workload, node]);
-  const errors = [state.sessionError, state.listErrors.get("statefulsets")?.message, state.listErrors.get("pods")?.message];
+  const { denial } = state;
+  const errors = denial ? [denial] : [state.listErrors.get("statefulsets")?.message, state.listErrors.get("pods")?.message];
   return (
     <>
       <Bar state={state} route={route} />
       <main class="stack" ref={main} tabIndex={-1}>
+        {denial && <h1>No access</h1>}
         {errors.map((message) => message && <p key={message} class="error-banner" role="alert">{message}</p>)}
-        {!state.hasLoaded(WORKLOAD_RESOURCES) ? <p class="muted">Loading…</p>
+        {denial ? null : !state.hasLoaded(WORKLOAD_RESOURCES) ? <p class="muted">Loading…</p>
           : state instanceof Page ? <NamespaceView key={namespace} page={state} route={route} onAction={onAction} />
             : node ? <NodePage key={node} cluster={state} name={node} onAction={onAction} />
-              : <Overview cluster={state} filter={route} />}
-        {state.hidden.length > 0 && (
+              : <Overview cluster={state} filter={route} onAction={onAction} />}
+        {!denial && state.hidden.length > 0 && (
           <p class="muted">You cannot list {state.hidden.join(", ")}, so explanations may be incomplete.</p>
         )}
       </main>
@@ -71,7 +73,7 @@ function useRoute(): Route {
   return route;
 }
 
-function Bar({ state: { session, connection }, route }: { state: LiveState; route: Route }): VNode {
+function Bar({ state: { session, connection, denial }, route }: { state: LiveState; route: Route }): VNode {
   return (
     <header class="bar">
       <a class="brand" href="#/"><img src="/assets/icon.svg" alt="" width="22" height="22" /> stead</a>
@@ -81,7 +83,9 @@ function Bar({ state: { session, connection }, route }: { state: LiveState; rout
       <span class="context" title={`${session.server}, Kubernetes ${session.serverVersion}`}>
         {[session.context || session.server, session.user].filter(Boolean).join(" · ")}
       </span>
-      <span class={`connection ${connection}`} role="status">{CONNECTION_LABELS[connection]}</span>
+      <span class={`connection ${denial ? "lost" : connection}`} role="status">
+        {denial ? "no access" : CONNECTION_LABELS[connection]}
+      </span>
       <Copy text={`${location.origin}/${formatRoute(route)}`} what="link">Copy link</Copy>
     </header>
   );

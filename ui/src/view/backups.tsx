@@ -6,23 +6,19 @@ import type { Cluster } from "../cluster.ts";
 import { backupSeries } from "../model/backup.ts";
 import { isFiltering, matches, type Filter } from "../model/filter.ts";
 import { bytes, plural } from "../model/text.ts";
-import type { Workload } from "../model/workload.ts";
-import { Age, Command } from "./common.tsx";
+import { AdvisedCommand } from "./advice.tsx";
+import { Age } from "./common.tsx";
 import { Section, Table } from "./section.tsx";
 import { Status } from "./status.tsx";
 
 const INITIAL_ROWS = 10;
 
-export function Backups(
-  { cluster, workloads, filter }: { cluster: Cluster; workloads: Workload[]; filter: Filter },
-): VNode | null {
+export function Backups({ cluster, filter }: { cluster: Cluster; filter: Filter }): VNode | null {
   const rows = backupSeries(cluster.all("backups"), cluster.all("backupschedules"))
     .filter(({ scope, repository, health }) => matches(filter, "Backup", health, [scope, repository]));
   if (!cluster.listed.has("backups") || (rows.length === 0 && isFiltering(filter))) return null;
-  const withData = workloads.filter(({ hasClaims, unprotected }) => hasClaims || unprotected);
-  const covered = withData.filter(({ backup, unprotected }) => backup && !unprotected);
-  const isReported = withData.some(({ backup, backupProblem }) => backup ?? backupProblem);
-  const note = isReported ? `${covered.length} of ${plural(withData.length, "workload")} with data backed up` : "";
+  const { workloadsWithData = 0, backedUp } = cluster.status?.report ?? {};
+  const note = workloadsWithData > 0 ? `${backedUp} of ${plural(workloadsWithData, "workload")} with data backed up` : "";
   return (
     <Section title="Backups" note={note}>
       {rows.length === 0 ? <NoBackups cluster={cluster} /> : (
@@ -45,7 +41,7 @@ function NoBackups({ cluster: { onlyNamespace, program } }: { cluster: Cluster }
   return (
     <div class="padded">
       <p class="muted">No backups are scheduled. To back up every hour to a directory or an S3 bucket:</p>
-      <Command line={`${program} protect --backup-to /mnt/backups`} />
+      <AdvisedCommand line={`${program} protect --backup-to /mnt/backups`} />
     </div>
   );
 }

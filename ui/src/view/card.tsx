@@ -10,6 +10,7 @@ import { Actions } from "./actions.tsx";
 import { Causes } from "./causes.tsx";
 import { Age, useVisible } from "./common.tsx";
 import { Runs } from "./jobs.tsx";
+import { LogButton } from "./log-panel.tsx";
 import { Plots } from "./plots.tsx";
 import { PodChips, PodList } from "./pods.tsx";
 import { SetReplicas } from "./stateful-set.tsx";
@@ -45,7 +46,8 @@ export function Card(props: WorkloadProps): VNode {
   return <article class="card box" ref={element} aria-label={`${workload.kind} ${workload.name}`}>{content.current}</article>;
 }
 
-export function WorkloadHeader({ title, ...props }: WorkloadProps & { title: VNode; children?: VNode }): VNode {
+/** `children` are the buttons that only the workload's page has, and that the button for its log precedes. */
+export function WorkloadHeader({ title, children, ...props }: WorkloadProps & { title: VNode; children?: VNode }): VNode {
   const { workload } = props;
   const group = workload.type.split(".").slice(1).join(".");
   const owner = workload.object?.metadata.ownerReferences?.[0];
@@ -57,7 +59,7 @@ export function WorkloadHeader({ title, ...props }: WorkloadProps & { title: VNo
     <header class="workload-header">
       {title}
       <Status health={workload.health} />
-      <Actions {...props} />
+      <Actions {...props}>{children && <><LogButton {...props} />{children}</>}</Actions>
       <p>{facts.filter(Boolean).join(" · ")}</p>
     </header>
   );

@@ -4,7 +4,7 @@ import type { VNode } from "preact";
 
 import type { Cause } from "../data/watch.ts";
 import type { State } from "../model/pod.ts";
-import { Command } from "./common.tsx";
+import { AdvisedCommand } from "./advice.tsx";
 
 interface Props {
   causes: Cause[];
@@ -24,7 +24,7 @@ export function Causes({ causes, state }: Props): VNode | null {
           {cause.steps?.map(({ text, command }) => (
             <div class="fix" key={text}>
               <span>{command === undefined ? text : `${text}:`}</span>
-              {command !== undefined && <Command line={command} />}
+              {command !== undefined && <AdvisedCommand line={command} />}
             </div>
           ))}
         </li>

@@ -4,15 +4,19 @@ import type { VNode } from "preact";
 import { useCallback, useRef } from "preact/hooks";
 
 import { firingAlerts } from "../model/alert.ts";
-import { cardOrder, filterAlerts, filterWorkloads } from "../model/filter.ts";
-import type { Workload } from "../model/workload.ts";
+import { cardOrder, filterAlerts, filterWorkloads, isFiltering } from "../model/filter.ts";
+import { idOf, keyOf, type Workload } from "../model/workload.ts";
 import { formatRoute, parseRoute, setOptions, type Route } from "../route.ts";
+import { Activity } from "./activity.tsx";
 import { Card, type Controls } from "./card.tsx";
 import { Columns } from "./columns.tsx";
+import { DeletedWorkloads } from "./deleted.tsx";
 import { FilterBar, NoMatches } from "./filter-bar.tsx";
+import { Findings, FindingsOf } from "./findings.tsx";
 import { Ingresses } from "./ingresses.tsx";
+import { LogPanel } from "./log-panel.tsx";
 import { Panel } from "./panel.tsx";
-import { Alerts, UnhealthyWorkloads } from "./problems.tsx";
+import { Alerts } from "./problems.tsx";
 import { Choice, Section } from "./section.tsx";
 import { TimelineView, useThrottled } from "./timeline.tsx";
 import { VolumePage } from "./volume-page.tsx";
@@ -40,7 +44,11 @@ export function NamespaceView({ page, route, onAction }: Pick<Controls, "page" |
     <>
       {type === undefined ? <Workloads {...props} />
         : type === "pvc" ? <VolumePage key={name} {...props} name={name} /> : <WorkloadPage key={route.workload} {...props} />}
-      {route.pod !== undefined && <Panel page={page} name={route.pod} route={route} onAction={onAction} onClose={close} />}
+      {route.pod !== undefined ? <Panel {...props} name={route.pod} onClose={close} />
+        : route.workload !== undefined && route.tab === "log" && (
+          <LogPanel key={route.workload} page={page} target={route.workload}
+            workload={props.workloads.find((each) => idOf(each) === route.workload)} />
+        )}
     </>
   );
 }
@@ -50,6 +58,9 @@ function Workloads({ route, workloads: all, ...controls }: Controls & { route: R
   const workloads = filterWorkloads(all, route);
   const alerts = filterAlerts(firingAlerts(page.store.all("alerts").values(), Date.now()), workloads, route);
   const isList = route.layout === undefined ? all.length > MAX_CARDS : route.layout === "list";
+  const findings = isFiltering(route)
+    ? <FindingsOf state={page} keys={workloads.map(keyOf)} workloads={all} withCauses={isList} />
+    : <Findings state={page} workloads={all} withCauses={isList} />;
   const timelineVersion = useThrottled(page.timeline.version);
   return (
     <>
@@ -63,7 +74,7 @@ function Workloads({ route, workloads: all, ...controls }: Controls & { route: R
       <div class="with-events">
         <div class="stack">
           <Alerts state={page} alerts={alerts} workloads={all} isCollapsed={!isList} />
-          {isList && <UnhealthyWorkloads state={page} workloads={workloads} />}
+          {isList && findings}
           {isList || workloads.length === 0 ? page.listed.has("pods") && (
             <Section title="Workloads" note={String(workloads.length)}>
               {workloads.length > 0 ? <WorkloadTable workloads={workloads} /> : all.length > 0 ? <NoMatches />
@@ -74,6 +85,9 @@ function Workloads({ route, workloads: all, ...controls }: Controls & { route: R
               {cardOrder(workloads).map((workload) => <Card key={workload.uid} workload={workload} {...controls} />)}
             </Columns>
           )}
+          {!isList && findings}
+          <Activity state={page} />
+          <DeletedWorkloads state={page} namespace={page.namespace} workloads={all} onAction={controls.onAction} />
           <Ingresses items={[...page.store.all("ingresses").values()]} filter={route} />
           <Volumes page={page} filter={route} />
         </div>

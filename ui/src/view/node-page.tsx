@@ -7,6 +7,7 @@ import { fetchNodeUsage } from "../data/node-usage.ts";
 import { trueCondition, type KubeNode, type Pod } from "../data/objects.ts";
 import type { Action } from "../model/actions.ts";
 import { firingAlerts } from "../model/alert.ts";
+import { objectKey } from "../model/findings.ts";
 import { cordon, disksOf, drain, isOnNode, nodeHealth, nodeRoles, type NodeDisk } from "../model/node.ts";
 import { summarizePod } from "../model/pod.ts";
 import { bytes, compareNames, plural, quantity } from "../model/text.ts";
@@ -15,6 +16,7 @@ import { Activity } from "./activity.tsx";
 import { Causes } from "./causes.tsx";
 import { Breadcrumbs } from "./common.tsx";
 import { usePoll } from "./hooks.ts";
+import { FindingsOf } from "./findings.tsx";
 import { Alerts } from "./problems.tsx";
 import { NodeRisks } from "./risks.tsx";
 import { Section, Table } from "./section.tsx";
@@ -74,6 +76,7 @@ function Details({ cluster, name, node }: Props & { node: KubeNode }): VNode {
   return (
     <>
       <Alerts state={cluster} alerts={alerts} workloads={[]} isCollapsed={causes.length > 0} />
+      <FindingsOf state={cluster} keys={[objectKey({ object: `node/${name}` })]} workloads={cluster.workloads(Date.now())} />
       <div class="box">
         <Causes causes={causes} state={nodeHealth(node).state} />
         <dl class="facts padded">

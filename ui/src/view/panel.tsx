@@ -8,6 +8,7 @@ import { controllerOf } from "../data/objects.ts";
 import { deletePod, restore, snapshot, snapshotsOf, type Action } from "../model/actions.ts";
 import { summarizePod } from "../model/pod.ts";
 import { referencesOf } from "../model/references.ts";
+import type { Workload } from "../model/workload.ts";
 import type { Page } from "../page.ts";
 import { setOptions, type Route } from "../route.ts";
 import { Causes } from "./causes.tsx";
@@ -23,6 +24,7 @@ interface Props {
   page: Page;
   name: string;
   route: Route;
+  workloads: Workload[];
   onAction: (action: Action) => void;
   onClose: () => void;
 }
@@ -31,15 +33,19 @@ const TABS = ["Overview", "Log", "YAML", "Terminal"] as const;
 type Tab = (typeof TABS)[number];
 
 export function Panel(props: Props): VNode {
-  const { page, name, route, onClose } = props;
+  const { page, name, route, workloads, onClose } = props;
   const pod = page.store.all("pods").get(name);
+  const workload = pod && workloads.find(({ pods }) => pods.includes(pod));
   // The terminal is not part of the route, so that opening a link never starts a process.
   const [terminalOf, setTerminalOf] = useState<string>();
+  // The uid of the pod whose shell keeps running behind the other tabs.
+  const [shellOf, setShellOf] = useState<string>();
   const tabs = TABS.filter((each) => (each !== "Log" || page.permissions.has("readLogs"))
     && (each !== "Terminal" || page.permissions.has("runCommands")));
   const linked = tabs.find((each) => each !== "Terminal" && each.toLowerCase() === route.tab);
   const tab = terminalOf === name ? "Terminal" : linked ?? "Overview";
   const setTab = (next: Tab) => {
+    if (tab === "Terminal") setShellOf(pod?.metadata.uid);
     setTerminalOf(next === "Terminal" ? name : undefined);
     setOptions({ tab: next === "Log" || next === "YAML" ? next.toLowerCase() : "" });
   };
@@ -67,13 +73,15 @@ export function Panel(props: Props): VNode {
       </div>
       <div class="tab-panel" role="tabpanel" id="tab-panel" aria-labelledby={`tab-${tab}`}>
         {tab === "Overview" && <Overview {...props} pod={pod} />}
-        {tab === "Log" && pod && <Log key={name} pod={pod} page={page} />}
-        {tab === "Terminal" && pod && <Shell key={pod.metadata.uid} pod={pod} program={page.program} />}
+        {tab === "Log" && <Log key={name} page={page} target={name} pod={pod} workload={workload} />}
+        {pod && (tab === "Terminal" || shellOf === pod.metadata.uid) && (
+          <Shell key={pod.metadata.uid} pod={pod} program={page.program} isHidden={tab !== "Terminal"} />
+        )}
         {tab === "YAML" && pod && (
           <Yaml key={name} program={page.program} namespace={page.namespace}
             objects={[`pod/${name}`, ...referencesOf(pod.spec)]} />
         )}
-        {tab !== "Overview" && !pod && <p class="placeholder">Pod {name} does not exist.</p>}
+        {tab !== "Overview" && tab !== "Log" && !pod && <p class="placeholder">Pod {name} does not exist.</p>}
       </div>
     </section>
   );

@@ -1,33 +1,30 @@
-/** Firing alerts, and the unhealthy workloads that have no alert. Each has its explanation and fix. */
+/** Firing alerts, each with its explanation and fix. */
 
 import type { VNode } from "preact";
 
 import type { Alert } from "../data/objects.ts";
 import type { LiveState } from "../live-state.ts";
-import { alertDetails, alertHealth, isSilenced, withProgram } from "../model/alert.ts";
-import { isProblem } from "../model/health.ts";
+import { alertDetails, alertHealth, alertKey, isSilenced, subjectOf, withProgram } from "../model/alert.ts";
+import { linkOf } from "../model/links.ts";
 import { clock } from "../model/text.ts";
 import type { Workload } from "../model/workload.ts";
-import { Causes } from "./causes.tsx";
-import { Age, Command } from "./common.tsx";
+import { AdvisedCommand } from "./advice.tsx";
+import { Age } from "./common.tsx";
 import { Section, useLimit } from "./section.tsx";
 import { Status } from "./status.tsx";
-import { linkTo } from "./workload-table.tsx";
 
 const INITIAL_PROBLEMS = 5;
 
 interface Props {
   state: LiveState;
+  /** The workloads to link to. With none, as on an object's own page, the alerts have no links. */
   workloads: Workload[];
-}
-
-interface AlertsProps extends Props {
   alerts: Alert[];
   /** Whether to show only summaries, because the view has the explanations elsewhere. */
   isCollapsed?: boolean;
 }
 
-export function Alerts({ state, alerts, workloads, isCollapsed }: AlertsProps): VNode | null {
+export function Alerts({ state, alerts, workloads, isCollapsed }: Props): VNode | null {
   const [shown, more] = useLimit(alerts, INITIAL_PROBLEMS);
   if (alerts.length === 0) return null;
   return (
@@ -35,7 +32,7 @@ export function Alerts({ state, alerts, workloads, isCollapsed }: AlertsProps): 
       <ul class="problems">
         {shown.map((alert) => (
           <AlertItem key={alert.metadata.uid} alert={alert} state={state} isOpen={!isCollapsed && !isSilenced(alert, Date.now())}
-            workload={workloads.find((each) => each.alerts.includes(alert))} />
+            link={workloads.length > 0 ? alertLink(state, alert, workloads) : undefined} />
         ))}
       </ul>
       {more}
@@ -43,14 +40,19 @@ export function Alerts({ state, alerts, workloads, isCollapsed }: AlertsProps): 
   );
 }
 
+function alertLink({ status }: LiveState, alert: Alert, workloads: Workload[]): string | undefined {
+  const affects = status?.findingsOf([alertKey(alert)]).flatMap((finding) => finding.affects ?? []);
+  return linkOf({ ...subjectOf(alert), affects }, workloads);
+}
+
 interface AlertProps {
   alert: Alert;
-  workload: Workload | undefined;
+  link: string | undefined;
   state: LiveState;
   isOpen: boolean;
 }
 
-function AlertItem({ alert, workload, state, isOpen }: AlertProps): VNode {
+function AlertItem({ alert, link, state, isOpen }: AlertProps): VNode {
   const { metadata, spec = {}, status } = alert;
   const health = alertHealth(alert);
   const [before, after] = alertDetails(alert);
@@ -60,7 +62,7 @@ function AlertItem({ alert, workload, state, isOpen }: AlertProps): VNode {
     <li class={health.state}>
       <div class="headline">
         <Status health={health} />
-        <h3>{workload ? <a href={linkTo(workload)}>{subject}</a> : subject}</h3>
+        <h3>{link ? <a href={link}>{subject}</a> : subject}</h3>
         <span class="muted">{spec.alertName}</span>
         {isSilenced(alert, Date.now()) && (
           <span class="tag">silenced until {clock(Date.parse(status?.silencedUntil ?? ""))}</span>
@@ -71,33 +73,9 @@ function AlertItem({ alert, workload, state, isOpen }: AlertProps): VNode {
       <details open={isOpen}>
         <summary>{spec.summary}</summary>
         <p class="description">{before}</p>
-        {spec.command && <Command line={withProgram(spec.command, state.program, state.session.namespace)} />}
+        {spec.command && <AdvisedCommand line={withProgram(spec.command, state.program, state.session.namespace)} />}
         {after && <p class="description">{after}</p>}
       </details>
     </li>
-  );
-}
-
-export function UnhealthyWorkloads({ state, workloads }: Props): VNode | null {
-  const unhealthy = workloads.filter(({ health, alerts }) => isProblem(health) && alerts.length === 0);
-  const [shown, more] = useLimit(unhealthy, INITIAL_PROBLEMS);
-  if (unhealthy.length === 0) return null;
-  return (
-    <Section title="Needs attention" note={String(unhealthy.length)}>
-      <ul class="problems">
-        {shown.map((workload) => (
-          <li key={workload.uid} class={workload.health.state}>
-            <div class="headline">
-              <Status health={workload.health} />
-              <h3><a href={linkTo(workload)}>{workload.namespace}/{workload.name}</a></h3>
-              <span class="muted">{workload.kind}</span>
-              <span class="when">{workload.summary}</span>
-            </div>
-            <Causes causes={state.explain(workload)} />
-          </li>
-        ))}
-      </ul>
-      {more}
-    </Section>
   );
 }

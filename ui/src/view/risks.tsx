@@ -11,6 +11,7 @@ import type { NodeDisk } from "../model/node.ts";
 import type { State } from "../model/pod.ts";
 import { commandLine } from "../model/text.ts";
 import type { Page } from "../page.ts";
+import { AdvisedCommand } from "./advice.tsx";
 import { Command, withCode } from "./common.tsx";
 import { usePoll } from "./hooks.ts";
 import { Section, Table } from "./section.tsx";
@@ -75,7 +76,7 @@ function RiskTable({ state: { program, session }, items, heading, labelOf }: Tab
         <div>
           {withCode(risk.recovery.text)}
           {isFirstWithAdvice(risk) && risk.advice && <p class="detail">→ {withCode(risk.advice.text)}</p>}
-          {risk.advice?.command && <Command line={withProgram(risk.advice.command, program, session.namespace)} />}
+          {risk.advice?.command && <AdvisedCommand line={withProgram(risk.advice.command, program, session.namespace)} />}
         </div>
       ),
     }} />

@@ -8,7 +8,8 @@ import { connectionsOf } from "../model/service.ts";
 import { commandLine, listed } from "../model/text.ts";
 import type { Workload } from "../model/workload.ts";
 import type { Page } from "../page.ts";
-import { Command, Copy } from "./common.tsx";
+import { AdvisedCommand } from "./advice.tsx";
+import { Copy } from "./common.tsx";
 import { Url } from "./ingresses.tsx";
 import { Section } from "./section.tsx";
 import { Status } from "./status.tsx";
@@ -34,7 +35,7 @@ export function Services({ page, workload }: { page: Page; workload: Workload })
             <Addresses label="From a pod" addresses={internal} />
             <Addresses label="From the network" addresses={[...external, ...nodePorts.map((port) => `NODE-ADDRESS:${port}`)]} />
             {portForward && (
-              <><dt>From your machine</dt><dd><Command line={`${page.program} ${commandLine(portForward)}`} /></dd></>
+              <><dt>From your machine</dt><dd><AdvisedCommand line={`${page.program} ${commandLine(portForward)}`} /></dd></>
             )}
           </dl>
         </div>

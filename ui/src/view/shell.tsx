@@ -4,18 +4,19 @@ import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import type { Pod } from "../data/objects.ts";
+import { containersOf } from "../model/pod.ts";
 import { commandLine } from "../model/text.ts";
 import type { openTerminal } from "../terminal.ts";
-import { containersOf } from "./log.tsx";
 import { Command } from "./common.tsx";
 
 /** Runs bash if it is installed, otherwise sh. */
 const SHELL = ["sh", "-c", "command -v bash >/dev/null && exec bash || exec sh"];
 
-export function Shell({ pod, program }: { pod: Pod; program: string }): VNode {
+/** The shell keeps running while it is hidden. */
+export function Shell({ pod, program, isHidden }: { pod: Pod; program: string; isHidden: boolean }): VNode {
   const { name, namespace = "default" } = pod.metadata;
   const containers = containersOf(pod);
-  const [container, setContainer] = useState(containers.at(-1) ?? "");
+  const [container, setContainer] = useState(containers[0] ?? "");
   const [round, setRound] = useState(0);
   const [ended, setEnded] = useState<string>();
   const element = useRef<HTMLDivElement>(null);
@@ -36,7 +37,7 @@ export function Shell({ pod, program }: { pod: Pod; program: string }): VNode {
   }, [name, namespace, container, round]);
   const args = ["exec", "-it", name, "-n", namespace, ...(containers.length > 1 ? ["-c", container] : []), "--", "sh"];
   return (
-    <div class="shell-of">
+    <div class="shell-of" hidden={isHidden}>
       {containers.length > 1 && (
         <div class="choices">
           <label>Container <select value={container} onChange={(event) => setContainer(event.currentTarget.value)}>

@@ -30,7 +30,7 @@ export function WorkloadTable({ workloads, withNamespace }: { workloads: Workloa
         return nodes.length > MAX_NAMED_NODES ? plural(nodes.length, "node") : nodes.join(", ");
       },
       ...(workloads.some(({ backup }) => backup) && {
-        "Last backup": ({ backup, hasClaims }) => (backup ? <><Age at={backup.time} /> ago</> : hasClaims && "none"),
+        "Last backup": ({ backup, backupProblem }) => (backup ? <><Age at={backup.time} /> ago</> : backupProblem && "none"),
       }),
     }} />
   );

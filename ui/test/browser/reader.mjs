@@ -13,7 +13,7 @@ const { browser, page, errors } = await open(address);
 try {
   await page.getByText("Showing namespace default").waitFor();
   // An unhealthy workload is explained before its alert fires.
-  await section(page, "Needs attention").getByText("Insufficient memory").first().waitFor();
+  await section(page, "Findings").getByText("Insufficient memory").first().waitFor();
   assert.equal(await section(page, "Nodes").count(), 0);
   assert.deepEqual(await page.getByRole("alert").allTextContents(), []);
   await section(page, "Workloads").getByRole("link", { name: "web" }).click();

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { coverageOf } from "../../src/data/coverage.ts";
 import type { Backup } from "../../src/data/objects.ts";
 import { Store } from "../../src/data/store.ts";
 import { backupSeries } from "../../src/model/backup.ts";
+import { StatusIndex } from "../../src/model/findings.ts";
 import { workloadsOf } from "../../src/model/workload.ts";
 
 function backup(namespace: string, day: number, phase: string): Backup {
@@ -32,9 +32,10 @@ test("a workload shows the leader's answer, and not its own record of a backup",
   const store = new Store((flush) => flush());
   const sets = ["db", "new", "wiki"].map((name) => ({ metadata: { namespace: "shop", name, uid: name, annotations } }));
   store.replace("statefulsets", sets);
-  const set = { namespace: "shop", kind: "StatefulSet" };
+  const set = (name: string) => ({ namespace: "shop", object: `statefulset/${name}` });
   const problem = { reason: "Lost", message: "backup 5d0c1a2f is damaged or removed" };
-  const coverage = coverageOf([{ ...set, name: "db", problem }, { ...set, name: "wiki", backup: last }]);
-  assert.deepEqual(workloadsOf(store, 0, undefined, coverage).map(({ backup, backupProblem }) => backup ?? backupProblem),
+  const data = [{ ...set("db"), problem }, { ...set("wiki"), backup: last }];
+  const status = new StatusIndex({ workloadsWithData: 2, backedUp: 1, data, findings: [], starting: [] });
+  assert.deepEqual(workloadsOf(store, 0, status).map(({ backup, backupProblem }) => backup ?? backupProblem),
     [problem, undefined, last]);
 });
