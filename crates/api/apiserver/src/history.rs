@@ -63,7 +63,11 @@ impl HistoryResource {
 
     /// Returns the keys of [`HistoryQuery::options`].
     pub(crate) fn options(self) -> &'static [&'static str] {
-        if self == Self::Risks { &["lose", "drain", "leaveVolumes", "backups"] } else { &[] }
+        match self {
+            Self::Risks => &["lose", "drain", "leaveVolumes", "backups"],
+            Self::VolumeCopies => &["workload", "deleted"],
+            Self::Timeline | Self::Usage | Self::BackupReports => &[],
+        }
     }
 }
 

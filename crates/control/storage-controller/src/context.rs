@@ -42,6 +42,8 @@ pub struct Context {
     pub(crate) last_stamp: Mutex<Option<Stamp>>,
     /// The last measurement of the disks and volumes.
     pub(crate) usage: parking_lot::Mutex<Usage>,
+    /// The last backups of the PVCs, for the list of deleted workloads.
+    pub(crate) listings: parking_lot::Mutex<crate::restore_points::Listings>,
     pub(crate) moves: crate::volume_moves::Shared,
     pub(crate) clock: Clock,
     recorder: Recorder,
@@ -79,6 +81,7 @@ impl Context {
             initializing: Arc::default(),
             last_stamp: Mutex::default(),
             usage: parking_lot::Mutex::default(),
+            listings: parking_lot::Mutex::default(),
             clock,
             recorder,
             changed,

@@ -172,7 +172,7 @@ impl<'a> Inventory<'a> {
 }
 
 /// Only logs an error, because it may name paths and hosts that a namespace's user must not see.
-async fn read<T>(
+pub(crate) async fn read<T>(
     location: String,
     timeout: Duration,
     copies: impl Future<Output = Result<Vec<T>>>,
@@ -184,6 +184,8 @@ async fn read<T>(
     (location, copies)
 }
 
+/// Returns the copies of a PVC. Without a PVC, it returns the volumes of the namespace, and without a namespace, the
+/// deleted volumes of all.
 pub(crate) async fn on_node(
     cx: &Context,
     node: &str,
@@ -195,8 +197,8 @@ pub(crate) async fn on_node(
     node_rpc::receive::<Result<_, String>>(&mut stream).await?.map_err(Error::Other)
 }
 
-/// Returns the copies of all PVCs of a namespace.
-async fn in_repository(
+/// Returns the copies of all PVCs of a namespace, or of all namespaces if it is empty.
+pub(crate) async fn in_repository(
     cx: &Context,
     repository: &str,
     namespace: &str,
@@ -216,7 +218,8 @@ async fn in_repository(
                 continue;
             }
             let cluster = (!is_own).then(|| backup.origin().cluster.unwrap_or_default());
-            let found = catalog.volumes_of(backup)?.into_iter().filter(|stored| stored.namespace == wanted);
+            let mut found = catalog.volumes_of(backup)?;
+            found.retain(|stored| wanted.is_empty() || stored.namespace == wanted);
             for StoredVolume {
                 volume, namespace, claim, version, is_group_partial, excluded_paths, ..
             } in found

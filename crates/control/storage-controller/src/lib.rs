@@ -31,6 +31,7 @@ mod operator_state;
 pub mod protection;
 mod repositories;
 mod restore;
+mod restore_points;
 mod saved_objects;
 mod snapshot_comparison;
 mod volume_moves;

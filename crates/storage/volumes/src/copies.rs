@@ -56,6 +56,17 @@ impl Volumes {
         Ok(copies)
     }
 
+    /// Returns the volumes in the trash whose PVs have been deleted, with as much as can be read of each.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the trash cannot be listed.
+    pub fn deleted_volumes(&self) -> Result<Vec<StoredCopy>, VolumeError> {
+        let entries =
+            self.trash_where(&|name| !name.starts_with("snapshot-") && volume_of_copy(name) == name)?;
+        Ok(entries.iter().map(|entry| entry.with_claim(entry.to_copy())).collect())
+    }
+
     /// Reads the copies on this disk, except for those in its trash.
     pub(crate) fn find_copies(&self) -> Result<Vec<CopyDir>, VolumeError> {
         let mut names = self.names()?;

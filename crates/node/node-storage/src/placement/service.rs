@@ -67,8 +67,10 @@ pub async fn serve(
 /// Fails if the stream is closed early.
 pub async fn serve_copies(storage: &Storage, mut stream: ServiceStream) -> io::Result<()> {
     let (namespace, claim): (String, String) = receive(&mut stream).await?;
-    let list =
-        move |volumes: &Volumes| Ok(volumes.copies_of(&namespace, (!claim.is_empty()).then_some(&claim))?);
+    let list = move |volumes: &Volumes| match (&*namespace, &*claim) {
+        ("", "") => Ok(volumes.deleted_volumes()?),
+        (_, claim) => Ok(volumes.copies_of(&namespace, (!claim.is_empty()).then_some(claim))?),
+    };
     respond(&mut stream, storage.on_disk(list).await).await
 }
 

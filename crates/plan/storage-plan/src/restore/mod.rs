@@ -14,6 +14,7 @@ pub mod certificates;
 pub mod check;
 pub mod choice;
 pub mod custom;
+pub mod deleted;
 pub mod generated;
 pub mod hazards;
 pub mod migrate;

@@ -11,8 +11,9 @@ use plan_core::objects::{name, namespace};
 use serde_json::{Value, json};
 use stead_console::{Consent, gate};
 use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
+use storage_plan::restore::choice::points::origin;
 use storage_plan::restore::hazards;
-use storage_plan::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSource, RestoreSpec};
+use storage_plan::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSpec};
 
 use super::{Env, RepositoryArgs};
 use crate::data::point_in_time;
@@ -146,17 +147,6 @@ pub(super) fn progress(object: &Value) -> ControlFlow<serde_json::Result<Restore
         (error, _) => format!("; retrying: {error}"),
     };
     ControlFlow::Continue(format!("restore/{} is {}{detail}", object.name(), status.phase.activity()))
-}
-
-fn origin(restore: &Restore) -> String {
-    match (restore.spec.source(), &restore.status.backup, &restore.status.backup_time) {
-        (RestoreSource::GroupSnapshot(_), ..) => "the snapshot".to_owned(),
-        (RestoreSource::Snapshots(_), ..) => "snapshots".to_owned(),
-        (RestoreSource::Copies(_), ..) => "the copies on the nodes".to_owned(),
-        (RestoreSource::Undo(_), ..) => "the trash".to_owned(),
-        (_, Some(id), Some(time)) => format!("backup {id} of {}", time.0.strftime("%Y-%m-%d %H:%M:%S UTC")),
-        _ => "the backup".to_owned(),
-    }
 }
 
 fn print_heading(session: &Session, restore: &Restore) {

@@ -183,7 +183,7 @@ impl PathRestore<'_> {
         let Some(last) = undo::last_of_paths(session, &target.locations).await? else { return Ok(None) };
         let was_restored = |state: &State| {
             last.changes.iter().any(|(claim, change)| {
-                !change.is_undone && change.copy.is_some() && change.copy == source::copy_of(state, claim)
+                !change.is_undone && change.copy.is_some() && change.copy == state.copy_of(claim)
             })
         };
         let Some(index) = states.iter().position(was_restored) else { return Ok(None) };
@@ -276,7 +276,7 @@ impl PathRestore<'_> {
         locations: &[Location],
     ) -> Result<Vec<Hazard>> {
         for location in locations {
-            let Some(copy) = source::copy_of(state, &location.claim) else { continue };
+            let Some(copy) = state.copy_of(&location.claim) else { continue };
             let surroundings = Surroundings::read(session, location, &copy).await?;
             let Some(mut database) = surroundings.partial_database() else { continue };
             let root = String::from_utf8_lossy(&database.path).into_owned();
@@ -349,7 +349,7 @@ async fn check_not_split(
             let has_point = below(location.path.as_bytes(), point.path.as_bytes()).is_some();
             location.claim == *claim || location.claim == point.claim && has_point
         });
-        if is_affected && let Some(copy) = source::copy_of(state, &point.claim) {
+        if is_affected && let Some(copy) = state.copy_of(&point.claim) {
             hazards.extend(Surroundings::read(session, point, &copy).await?.check_not_split());
         }
     }
@@ -360,7 +360,7 @@ async fn check_not_split(
 async fn preview<'l>(session: &Session, state: &State, locations: &'l [Location]) -> Result<Vec<Step<'l>>> {
     let mut steps = Vec::new();
     for (location, id) in locations.iter().zip(undo::new_ids()) {
-        let Some(copy) = source::copy_of(state, &location.claim) else { continue };
+        let Some(copy) = state.copy_of(&location.claim) else { continue };
         let request =
             Request { change: Some(id), ..location.request(session, Operation::Restore, Some(copy)) };
         let mut progress = Progress::new(&session.err, format!("comparing {location} with {state}"));

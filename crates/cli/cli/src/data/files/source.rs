@@ -38,7 +38,7 @@ impl Source {
         let (state, _) =
             states(session, &format!("pvc/{claim}"), command, self.at, self.from.as_slice()).await?;
         writeln!(session.err, "reading {state}");
-        copy_of(&state, claim).with_context(|| format!("{state} has no copy of pvc/{claim}")).map(Some)
+        state.copy_of(claim).with_context(|| format!("{state} has no copy of pvc/{claim}")).map(Some)
     }
 }
 
@@ -58,10 +58,4 @@ pub(super) async fn states(
         writeln!(session.err, "warning: {warning}");
     }
     Ok((decision.chosen?, decision.older))
-}
-
-/// Returns a state's copy of a PVC, as a request names it.
-pub(super) fn copy_of(state: &State, claim: &str) -> Option<String> {
-    let listed = state.copies.get(claim)?;
-    Some(format!("{}/{}", listed.location, listed.copy.name))
 }

@@ -2,14 +2,15 @@
 //!
 //! Each node keeps the changes of its own volumes. Those of one command have the IDs `COMMAND-N`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use futures::{StreamExt, stream::iter};
 use jiff::Timestamp;
 use node_rpc::files::{Change, Operation, Request};
 use stead_api::change::ChangePlan;
 use stead_console::{Consent, Out, gate};
+use storage_plan::restore::choice::points::{PastRestore, RestorePoints};
 use storage_plan::restore::hazards;
 
 use super::location::Location;
@@ -46,26 +47,77 @@ pub(crate) async fn last_of_claims(
     claims: &BTreeSet<String>,
     accept: &[String],
 ) -> Result<Option<FileRestore>> {
+    let (changes, failures) = restores_of(session, claims).await;
+    if let Some(failure) = failures.first()
+        && accept.iter().all(|reason| reason != UNKNOWN_LAST_RESTORE)
+    {
+        let message = format!("the last restore may be that of a path in {failure}");
+        let hazard = hazards::new(UNKNOWN_LAST_RESTORE, message, "undoes the last one that is known");
+        gate(&session.out, &ChangePlan { effects: Vec::new(), hazards: vec![hazard] }, Consent::Given)?;
+    }
+    Ok(FileRestore::last(changes))
+}
+
+/// Returns the restore of files with this name, if it is in effect.
+pub(crate) async fn named(session: &Session, claims: &BTreeSet<String>, name: &str) -> Result<FileRestore> {
+    let (mut changes, failures) = restores_of(session, claims).await;
+    // An undo in only some replicas would leave them with different files.
+    if let Some(failure) = failures.first() {
+        bail!("nothing was changed, because that restore may have changed a path in {failure}");
+    }
+    changes.retain(|(_, change)| command_of(change) == name);
+    let found = FileRestore::last(changes).with_context(|| {
+        format!("--undo: there is no restore {name:?}: `stead restore WORKLOAD --list` lists them")
+    })?;
+    if found.is_reversed() {
+        bail!("--undo: the restore {name} has already been undone");
+    }
+    Ok(found)
+}
+
+/// Adds the restores of files in a group's PVCs to its other restores.
+pub(crate) async fn add_to(session: &Session, points: &mut RestorePoints) {
+    // The changes of a volume are lost with it.
+    if points.has_lost_data {
+        return;
+    }
+    let (changes, failures) = restores_of(session, &points.claims.iter().cloned().collect()).await;
+    points
+        .warnings
+        .extend(failures.iter().map(|failure| format!("a path may have been restored in {failure}")));
+    let mut commands = BTreeMap::<String, Vec<_>>::new();
+    for (claim, change) in changes {
+        commands.entry(command_of(&change).to_owned()).or_default().push((claim, change));
+    }
+    for (name, changes) in commands {
+        let Some(restore) = FileRestore::last(changes) else { continue };
+        let copy = restore.changes.iter().find_map(|(_, change)| change.copy.as_deref());
+        let paths = restore.changes.iter().map(|(claim, change)| location_of(claim, change).to_string());
+        let past = PastRestore {
+            name,
+            time: restore.time,
+            source: copy.map_or_else(|| "a copy".to_owned(), |copy| points.describe_copy(copy)),
+            paths: paths.collect(),
+            can_undo: !restore.is_reversed(),
+        };
+        points.add_restore(past);
+    }
+}
+
+/// Returns the changes that restores have made in these PVCs, and the PVCs that cannot be read, with the errors.
+async fn restores_of(session: &Session, claims: &BTreeSet<String>) -> (Vec<(String, Change)>, Vec<String>) {
     let requests = iter(claims).map(|claim| async move { (claim, changes_of(session, claim).await) });
     let mut responses = requests.buffered(MAX_CONCURRENT_REQUESTS);
     let mut changes = Vec::new();
+    let mut failures = Vec::new();
     while let Some((claim, response)) = responses.next().await {
         match response {
             // An upload is undone only by its path.
             Ok(found) => changes.extend(found.into_iter().filter(|(_, change)| !change.is_upload)),
-            Err(_) if accept.iter().any(|reason| reason == UNKNOWN_LAST_RESTORE) => {}
-            Err(error) => {
-                let message = format!("the last restore may be that of a path in pvc/{claim} ({error})");
-                let hazard = hazards::new(UNKNOWN_LAST_RESTORE, message, "undoes the last one that is known");
-                gate(
-                    &session.out,
-                    &ChangePlan { effects: Vec::new(), hazards: vec![hazard] },
-                    Consent::Given,
-                )?;
-            }
+            Err(error) => failures.push(format!("pvc/{claim} ({error})")),
         }
     }
-    Ok(FileRestore::last(changes))
+    (changes, failures)
 }
 
 /// Returns the last restore or upload of exactly these paths that is in effect, or else the last that was undone.
@@ -110,12 +162,15 @@ impl FileRestore {
         Some(Self { time, changes })
     }
 
+    fn is_reversed(&self) -> bool {
+        self.changes.iter().all(|(_, change)| is_reversed(change))
+    }
+
     /// Prints the plan, and reverses the changes. If they have all been reversed, it applies them again.
     pub(crate) async fn undo(&self, session: &Session, dry_run: bool, yes: bool) -> Result<()> {
-        let is_redo = self.changes.iter().all(|(_, change)| is_reversed(change));
         let is_upload = self.changes.iter().any(|(_, change)| change.is_upload);
         let original = if is_upload { "upload" } else { "restore" };
-        let action = if is_redo { "undo" } else { original };
+        let action = if self.is_reversed() { "undo" } else { original };
         let time = self.time.strftime("%Y-%m-%d %H:%M:%S UTC");
         writeln!(session.out, "undoing the {action} of these paths at {time}");
         let mut plan = ChangePlan::default();

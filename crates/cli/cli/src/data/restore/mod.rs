@@ -1,10 +1,12 @@
 //! `stead restore`: has the controller choose among all kinds of copy, and submits a Restore or a promotion.
 
+pub(crate) mod deleted;
+mod list;
 mod newest;
 mod target;
 mod undo;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use apimachinery::time::human_age;
 use jiff::{SignedDuration, Timestamp};
 use storage_plan::restore::RestoreSpec;
@@ -44,9 +46,17 @@ pub struct Restore {
     /// A copied Secret that the users of the copy may read; `user add` refuses a namespace with others
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "to_namespace")]
     copy_secret: Vec<String>,
-    /// Reverse the last restore or promotion
-    #[arg(long, conflicts_with_all = ["at", "from", "to_namespace"])]
-    undo: bool,
+    /// Reverse the last restore or promotion, or the restore with this name from --list
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true)]
+    #[arg(conflicts_with_all = ["at", "from", "to_namespace"])]
+    #[expect(clippy::option_option, reason = "clap's type for a flag with an optional value")]
+    undo: Option<Option<String>>,
+    /// List the copies and the past restores, and change nothing
+    #[arg(long, conflicts_with_all = ["at", "from", "path", "to_namespace", "undo"])]
+    list: bool,
+    /// Output format of --list
+    #[arg(short, long, value_name = "FORMAT", value_enum)]
+    output: Option<list::Format>,
     /// Do not revert existing Secrets, ConfigMaps and workloads
     #[arg(long)]
     keep_objects: bool,
@@ -87,19 +97,32 @@ impl Restore {
     /// Fails if there is no copy, the user declines, or the restore fails.
     pub async fn run(&self, env: &Env<'_>) -> Result<()> {
         crate::time::echo(&env.err, "--at", self.at);
+        if self.output.is_some() && !self.list {
+            bail!("--output applies only to --list: add that, or omit --output");
+        }
         let session = env.connect().await?;
         if let Some(restore) = self.path_restore() {
-            return if self.undo { restore.undo(&session).await } else { restore.run(&session).await };
+            return match &self.undo {
+                None => restore.run(&session).await,
+                Some(None) => restore.undo(&session).await,
+                Some(Some(name)) => bail!("--undo={name} selects a restore with all its paths: omit --path"),
+            };
         }
         let namespace = self.workload.as_deref().and_then(target::namespace);
         let (session, workload) = match namespace {
             Some(namespace) => (session.in_namespace(namespace), None),
             None => (session, self.workload.as_deref()),
         };
-        if self.undo {
-            return undo::run(self, &session, workload).await;
+        match (&self.undo, workload) {
+            (Some(named), _) => undo::run(self, &session, workload, named.as_deref()).await,
+            (None, Some(workload)) if self.list => list::run(&session, workload, self.output).await,
+            (None, None) if self.list => {
+                bail!(
+                    "--list needs a workload or a PVC; `stead status` lists the deleted ones of a namespace"
+                )
+            }
+            (None, _) => newest::run(self, &session, workload).await,
         }
-        newest::run(self, &session, workload).await
     }
 
     fn path_restore(&self) -> Option<PathRestore<'_>> {

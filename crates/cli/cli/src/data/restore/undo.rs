@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
+use plan_core::World;
 use plan_core::objects::{name, namespace};
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::restore::choice::{self, Members, Subject};
@@ -12,42 +13,48 @@ use crate::data::backup::selective;
 use crate::data::files;
 use crate::session::Session;
 
-/// Reverses the last restore of a workload or of the namespace, or a later promotion of the workload.
-pub(super) async fn run(flags: &Restore, session: &Session, workload: Option<&str>) -> Result<()> {
+/// Reverses the named restore. Otherwise it reverses the last one of a workload or of the namespace, or a later
+/// promotion of the workload.
+pub(super) async fn run(
+    flags: &Restore,
+    session: &Session,
+    workload: Option<&str>,
+    named: Option<&str>,
+) -> Result<()> {
     let world = session.world(&choice::KINDS).await?;
     let system = session.in_namespace(SYSTEM_NAMESPACE).world(&["Restore"]).await?;
-    let mut subject = None;
-    if let Some(text) = workload {
-        let meanings = target::meanings(session, &world, text).await?;
-        let members = meanings.iter().find_map(|one| Members::find(&world, &session.namespace, one));
-        let members = members.with_context(|| {
-            format!(
-                "{text} does not exist in namespace {}: omit it to undo the last restore there",
-                session.namespace
-            )
-        })?;
-        subject = Some(target::list_copies(session, &world, &members).await?);
-    }
-    let is_relevant = |restore: &&api::Restore| {
-        let mut volumes = restore.status.volumes.iter();
-        restore.status.replaced
-            && !restore.is_copy()
-            && restore.source_namespace() == session.namespace
-            && subject.as_ref().is_none_or(|subject| {
-                // A workload without volumes has no other trace in a restore.
-                restore.status.reverted.contains(&subject.name)
-                    || volumes.any(|volume| subject.claims.contains_key(&volume.claim))
-            })
+    let subject = match workload {
+        Some(text) => Some(find_subject(session, &world, text).await?),
+        None => None,
+    };
+    let is_relevant = |restore: &&api::Restore| match &subject {
+        Some(subject) => subject.is_changed_by(restore),
+        None => {
+            restore.status.replaced && !restore.is_copy() && restore.source_namespace() == session.namespace
+        }
     };
     let revision = |restore: &api::Restore| {
         restore.metadata.resource_version.as_ref().and_then(|text| text.parse::<u64>().ok())
     };
     let restores = world.restores.iter().chain(system.restores.iter()).map(|restore| &**restore);
-    let last = restores.filter(is_relevant).max_by_key(|restore| (ended(restore), revision(restore)));
+    let mut restores = restores.filter(is_relevant);
     let claims = match &subject {
         Some(subject) => subject.claims.keys().cloned().collect(),
         None => world.claims.iter().map(|claim| name(&claim.metadata).to_owned()).collect(),
     };
+    if let Some(named) = named {
+        return match restores.find(|restore| name(&restore.metadata) == named.trim_start_matches("restore/"))
+        {
+            Some(restore) => undo_restore(flags, session, restore).await,
+            None => {
+                files::undo::named(session, &claims, named)
+                    .await?
+                    .undo(session, flags.dry_run, flags.yes)
+                    .await
+            }
+        };
+    }
+    let last = restores.max_by_key(|restore| (ended(restore), revision(restore)));
     let replaced_at = last.and_then(ended).max(subject.as_ref().and_then(Subject::forked_at));
     if let Some(of_path) = files::undo::last_of_claims(session, &claims, &flags.accept).await?
         && Some(of_path.time) > replaced_at
@@ -66,14 +73,30 @@ pub(super) async fn run(flags: &Restore, session: &Session, workload: Option<&st
             session.namespace
         )
     })?;
-    let time = ended(last).unwrap_or_default();
-    writeln!(session.out, "undoing restore/{}: {}", name(&last.metadata), lost_writes(time));
+    undo_restore(flags, session, last).await
+}
+
+async fn find_subject(session: &Session, world: &World, text: &str) -> Result<Subject> {
+    let meanings = target::meanings(session, world, text).await?;
+    let members = meanings.iter().find_map(|one| Members::find(world, &session.namespace, one));
+    let members = members.with_context(|| {
+        format!(
+            "{text} does not exist in namespace {}: omit it to undo the last restore there",
+            session.namespace
+        )
+    })?;
+    target::list_copies(session, world, &members).await
+}
+
+async fn undo_restore(flags: &Restore, session: &Session, restore: &api::Restore) -> Result<()> {
+    let time = ended(restore).unwrap_or_default();
+    writeln!(session.out, "undoing restore/{}: {}", name(&restore.metadata), lost_writes(time));
     let spec = RestoreSpec {
-        undo: last.metadata.name.clone(),
-        from_namespace: last.spec.from_namespace.clone(),
+        undo: restore.metadata.name.clone(),
+        from_namespace: restore.spec.from_namespace.clone(),
         ..flags.spec()
     };
-    selective::submit(session, namespace(&last.metadata), spec, flags.yes).await
+    selective::submit(session, namespace(&restore.metadata), spec, flags.yes).await
 }
 
 fn ended(restore: &api::Restore) -> Option<Timestamp> {

@@ -21,8 +21,8 @@ use crate::verbs::{self, Command};
 
 /// The longest output of a command.
 const MAX_OUTPUT: usize = 16 << 20;
-/// The subcommands of `backup` and `volume` that the UI runs.
-const DATA_COMMANDS: [&str; 5] = ["create", "files", "restore", "rollback", "snapshot"];
+/// The subcommands of `backup`, `branch` and `volume` that the UI runs.
+const DATA_COMMANDS: [&str; 3] = ["create", "files", "snapshot"];
 
 /// The request body.
 #[derive(Debug, Deserialize)]
@@ -175,7 +175,7 @@ fn reject_template_files(command: clap::Command) -> clap::Command {
 
 /// Returns whether the command terminates and needs no terminal.
 fn is_allowed(command: &Command, subcommand: &str) -> bool {
-    if matches!(command, Command::Backup(_) | Command::Volume(_)) {
+    if matches!(command, Command::Backup(_) | Command::Branch(_) | Command::Volume(_)) {
         return DATA_COMMANDS.contains(&subcommand);
     }
     matches!(
@@ -208,8 +208,8 @@ fn is_allowed(command: &Command, subcommand: &str) -> bool {
 fn names_files(matches: &ArgMatches) -> bool {
     let names_file = |id: &str| match matches.try_get_many::<PathBuf>(id) {
         Ok(Some(mut paths)) => paths.any(|path| id != "filename" || path.as_os_str() != "-"),
-        // The values of this flag are not paths, but `[KEY=]PATH`.
-        _ => id == "from_file",
+        // The values of these flags are not paths, but `[KEY=]PATH`.
+        _ => ["from_file", "scrub"].contains(&id),
     };
     matches.ids().any(|id| names_file(id.as_str()))
         || matches.subcommand().is_some_and(|(_, below)| names_files(below))
@@ -231,12 +231,12 @@ mod tests {
             "rollout undo sts/db --to-revision=2",
             "delete pod db-0 --wait=false",
             "apply -f -",
-            "backup restore disk 5d0c1a2f --only sts/db --yes",
-            "-n shop volume rollback sts/db before --dry-run",
+            "-n shop restore sts/db --list -o json",
+            "restore sts/db --undo=restore-x7k2p --yes",
+            "branch create shop-staging --from sts/db --at 2027-01-09T12:00:00Z --dry-run",
             "volume files data:/uploads --from=before -o json",
             "restore pvc/data --path /uploads --from=before",
             "restore deploy/web --from=before -n shop --accept OtherWorkload --dry-run",
-            "backup restore disk 5d0c1a2f --only sts/db -n shop --accept PartialGroup --yes",
             "rollout undo deploy/web --with-data -n shop --include sts/db --accept MigrationHook --yes",
             "rollout undo deploy/web --with-data -n shop --alone --dry-run",
             "rollout restart deploy/web -n shop --discard-data",
@@ -264,7 +264,8 @@ mod tests {
             "scale --replicas=1 -f x.yaml",
             "create secret tls c --cert=c.pem --key=k.pem",
             "backup create --password-file=password",
-            "backup restore --only sts/db --ssh-key=-",
+            "backup create --ssh-key=-",
+            "branch create staging --from ns/shop --scrub=/etc/passwd",
             "apply --server-side=true -f /etc/passwd",
         ] {
             assert_eq!(rejection(line).as_deref(), Some(no_files), "{line}");
@@ -276,6 +277,7 @@ mod tests {
         check("get pods --kubeconfig=/etc/passwd", "unexpected argument '--kubeconfig'");
         check("exec db-0 -- sh", "the UI does not run \"exec\": run it in a terminal");
         check("backup prune --keep-last=1", "the UI does not run \"backup prune\"");
+        check("backup restore --only sts/db", "the UI does not run \"backup restore\"");
         check("volume cp ./key data:/", "the UI does not run \"volume cp\"");
         check("ui", "the UI does not run \"ui\"");
         check("", "unrecognized subcommand");

@@ -103,7 +103,7 @@ pub fn allowance(limit: SignedDuration) -> SignedDuration {
 }
 
 /// Returns the time of the oldest data in a copy of a PVC with these labels, which a node has made at `time`.
-pub(super) fn oldest_data(
+pub(crate) fn oldest_data(
     world: &World,
     ceiling: &Ceiling,
     (namespace, labels): (&str, &BTreeMap<String, String>),

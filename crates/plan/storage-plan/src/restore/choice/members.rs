@@ -54,6 +54,11 @@ impl Members {
         Some(Self { argument: workload.argument(), ..Self::of(world, &group) })
     }
 
+    /// Returns a group of which only the names are known.
+    pub(crate) fn of_claims(namespace: &str, argument: String, claims: BTreeSet<String>) -> Self {
+        Self { namespace: namespace.to_owned(), argument, claims, ..Self::default() }
+    }
+
     /// Like [`Members::find`], with all groups of a custom resource. Returns `None` if that has been deleted.
     pub fn find_existing(world: &World, namespace: &str, argument: &str) -> Option<Vec<Self>> {
         let Some(WorkloadRef::Custom(resource)) = WorkloadRef::parse(argument) else {

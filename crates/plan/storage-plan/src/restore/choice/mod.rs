@@ -12,6 +12,7 @@
 mod lineage;
 mod members;
 mod passed_over;
+pub mod points;
 mod refusal;
 pub mod source;
 mod state;

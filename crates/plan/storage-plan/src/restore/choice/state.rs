@@ -116,6 +116,12 @@ impl State {
         self.standing == Standing::OWN && self.cluster.is_none()
     }
 
+    /// Returns its copy of a PVC, as a request for files names it.
+    pub fn copy_of(&self, claim: &str) -> Option<String> {
+        let listed = self.copies.get(claim)?;
+        Some(format!("{}/{}", listed.location, listed.copy.name))
+    }
+
     /// Returns the name of the BackupRepository, for a backup.
     pub fn repository(&self) -> Option<&str> {
         self.copies.values().next()?.location.strip_prefix("backuprepository/")

@@ -19,6 +19,7 @@ use crate::copies::list::{CopyList, ListedCopy};
 use crate::copies::{CopyName, Lineage, Origin, Position, Role, StoredCopy, Version, Versions, in_order};
 use crate::group::SNAPSHOT_LABEL;
 use crate::group::snapshot::versions;
+use crate::restore::Restore;
 
 /// The time within which the deletions of PVCs count as one event.
 pub(super) const DELETION_SPREAD: SignedDuration = SignedDuration::from_mins(2);
@@ -207,6 +208,15 @@ impl Subject {
     /// Returns the time of the last restore or promotion of a current volume.
     pub fn forked_at(&self) -> Option<Timestamp> {
         self.claims.values().filter_map(|claim| claim.lineage_of(claim.last_volume()?).forked_at()).max()
+    }
+
+    /// Returns whether a restore in place has replaced its data or reverted its workload.
+    pub fn is_changed_by(&self, restore: &Restore) -> bool {
+        let status = &restore.status;
+        // A workload without volumes has no other trace in a restore.
+        let is_member = status.reverted.contains(&self.name)
+            || status.volumes.iter().any(|volume| self.claims.contains_key(&volume.claim));
+        status.replaced && !restore.is_copy() && restore.source_namespace() == self.namespace && is_member
     }
 
     /// Returns whether all PVCs that the group needs exist, and have valid data.
