@@ -153,8 +153,14 @@ impl Explainer<'_> {
             "ClaimLost",
             "VolumeMismatch",
         ];
-        let detail = self.latest_event("PersistentVolumeClaim", ns, claim_name, &event_reasons);
-        let detail = detail.and_then(|event| event.message.as_deref()).unwrap_or_default();
+        let event = self.latest_event("PersistentVolumeClaim", ns, claim_name, &event_reasons);
+        // That event expires, whereas a failure is reported again.
+        let awaits_pod = event.is_none_or(|event| event.reason.as_deref() == Some("WaitForFirstConsumer"));
+        let is_unused = self.world.pods.mounting(ns, claim_name).next().is_none();
+        if awaits_pod && is_unused && volume_name(claim).is_none() {
+            return Cause::expected(format!("pvc/{claim_name} has no volume yet: no pod mounts it"));
+        }
+        let detail = event.and_then(|event| event.message.as_deref()).unwrap_or_default();
         Cause::new(format!("pvc/{claim_name} has no volume yet")).output(detail)
     }
 
