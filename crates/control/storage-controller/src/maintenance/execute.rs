@@ -101,6 +101,8 @@ pub fn execute(
     } else if !files.is_empty() {
         let advice = "all backups can be restored, and `stead backup prune` removes the damage";
         damaged(format!("{location} has damaged files{files}; {advice}"), Vec::new())
+    } else if found.backups == 0 {
+        completed(format!("{location} has no finished backup, so nothing was verified"))
     } else {
         let [read, stored] = [found.bytes_read, found.bytes_stored].map(format_bytes);
         completed(format!(
