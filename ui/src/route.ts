@@ -1,9 +1,12 @@
 /**
  * The route is stored in the URL fragment, so links can be shared. Its path is `#/`, `#/NAMESPACE`, `#/NAMESPACE/POD`
- * or `#/NAMESPACE/TYPE/NAME[/POD]`, and its query has the filter and display options. A node's page is `#/?node=NAME`.
+ * or `#/NAMESPACE/TYPE/NAME[/POD]`, and its query has the filter, the display options and the browsed files. A node's
+ * page is `#/?node=NAME`.
  */
 
-const OPTIONS = ["node", "q", "status", "kind", "layout", "range", "tab"] as const;
+const OPTIONS = ["node", "q", "status", "kind", "layout", "range", "tab", "copy", "dir", "name"] as const;
+/** The types that `stead restore` abbreviates. */
+const TYPES = new Map([["sts", "statefulset"], ["deploy", "deployment"]]);
 
 export interface Route extends Partial<Record<(typeof OPTIONS)[number], string>> {
   /** The overview has no namespace. */
@@ -16,10 +19,10 @@ export interface Route extends Partial<Record<(typeof OPTIONS)[number], string>>
 
 export function parseRoute(hash: string): Route {
   const [path = "", ...rest] = hash.replace(/^#?\/?/, "").split("?");
-  const [namespace, second, third, fourth] = path.split("/").map(decode);
+  const [namespace, second = "", third, fourth] = path.split("/").map(decode);
   const query = new URLSearchParams(rest.join("?"));
   const entries = [
-    ["namespace", namespace], ["workload", third && `${second}/${third}`], ["pod", third ? fourth : second],
+    ["namespace", namespace], ["workload", third && `${TYPES.get(second) ?? second}/${third}`], ["pod", third ? fourth : second],
     ...OPTIONS.map((key) => [key, query.get(key)]),
   ];
   return Object.fromEntries(entries.filter(([, value]) => value)) as Route;

@@ -1,6 +1,6 @@
 /** Lists and downloads the files of a PVC and of its copies. */
 
-import { run } from "./server.ts";
+import { request, run } from "./server.ts";
 
 /** A path in a PVC, or in one of its copies. */
 export interface FileLocation {
@@ -36,4 +36,11 @@ export async function fetchFiles(location: FileLocation): Promise<VolumeFile[]> 
 
 export function downloadUrl({ from, ...file }: FileLocation): string {
   return `/stead/download?${new URLSearchParams({ ...file, ...(from && { from }) })}`;
+}
+
+/** Has the browser save a file. Throws if it cannot be opened, of which a browser would not show the reason. */
+export async function download(location: FileLocation): Promise<void> {
+  const href = downloadUrl(location);
+  await (await request(href)).body?.cancel();
+  Object.assign(document.createElement("a"), { href, download: "" }).click();
 }

@@ -16,6 +16,7 @@ export interface Metadata {
   generation?: number;
   creationTimestamp?: string;
   deletionTimestamp?: string;
+  finalizers?: string[];
   labels?: Record<string, string>;
   annotations?: Record<string, string>;
   ownerReferences?: OwnerReference[];
@@ -226,23 +227,18 @@ export interface BackupSchedule extends KubeObject {
 
 export interface Restore extends KubeObject {
   spec?: {
-    backup?: string;
     only?: string[];
-    snapshots?: string[];
     fromNamespace?: string;
     toNamespace?: string;
+    branch?: string;
     dryRun?: boolean;
     rehearsal?: object;
-    undo?: string;
   };
   status?: {
     phase?: string;
     message?: string;
     progress?: string;
-    backup?: string;
-    volumes?: { claim: string; hadData?: boolean; stagedAs?: string }[];
-    replaced?: boolean;
-    reverted?: string[];
+    volumes?: { claim: string }[];
     lastTransitionTime?: string;
   };
 }

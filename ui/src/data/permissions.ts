@@ -16,6 +16,7 @@ const ACCESS_CHECKS = {
   changeCronJob: ["patch", "batch", "cronjobs", ""],
   restoreBackups: ["create", "stead.dev", "restores", ""],
   createBackups: ["create", "stead.dev", "backups", ""],
+  createBranches: ["create", "stead.dev", "branches", ""],
   listNodes: ["list", "", "nodes", ""],
 } as const;
 

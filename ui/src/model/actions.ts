@@ -11,7 +11,7 @@ export interface Field {
   name: string;
   label: string;
   value: string;
-  kind: "number" | "text" | "choice";
+  kind: "number" | "text" | "time" | "choice";
   choices?: { value: string; label: string }[];
   isShown?: (values: Values) => boolean;
 }
@@ -30,8 +30,10 @@ export interface Action {
   notes(values: Values): string[];
   /** Returns a warning that the user must acknowledge if the command deletes data. */
   dataLoss: (values: Values) => string | undefined;
-  /** Whether the command must succeed with `--dry-run` before the user can confirm it. */
-  hasDryRun?: boolean;
+  /** The flag with which the command must succeed before the user can confirm it. */
+  dryRun?: string;
+  /** Whether the command asks for confirmation at a terminal. The dialog replaces that. */
+  prompts?: boolean;
   /** Whether the command may take long, and so continues after the dialog has closed. */
   isTask?: boolean;
 }
@@ -64,8 +66,6 @@ export function scaleSet(set: StatefulSet): Action {
   return {
     ...scale("StatefulSet", set),
     notes: (values) => {
-      const refusal = scaleRefusal(set, values["replicas"] ?? "");
-      if (refusal) return [refusal];
       const deleted = terminating(values).map((ordinal) => `${name}-${ordinal}`).reverse();
       if (deleted.length === 0) return [];
       const first = `${listed(deleted)} will be deleted, highest ordinal first.`;
@@ -79,29 +79,11 @@ export function scaleSet(set: StatefulSet): Action {
   };
 }
 
-/** Returns what to do instead if the API will refuse to scale a set that declares its members. */
-function scaleRefusal(set: StatefulSet, replicas: string): string | undefined {
-  const { name, namespace = "default", annotations, labels } = set.metadata;
-  const members = annotations?.["stead.dev/members"];
-  if (!members || ["", "0", members].includes(replicas)) return undefined;
-  if (members.endsWith("+")) {
-    const minimum = parseInt(members);
-    return Number(replicas) < minimum ? `This application scales only to 0 or at least ${minimum}.` : undefined;
-  }
-  const app = labels?.["app.kubernetes.io/name"];
-  if (!app || !annotations["stead.dev/template-revision"]) {
-    return `This application scales only to 0 or ${members}. `
-      + "To change its members, change its configuration and then the annotation stead.dev/members.";
-  }
-  return `This database scales only to 0 or ${members}. To change its members, run: `
-    + `stead new ${app} ${name} -n ${namespace} --replicas ${replicas} --apply`;
-}
-
 function scale(kind: string, set: StatefulSet | Deployment): Action {
   const { name, namespace = "default" } = set.metadata;
   const now = String(set.spec?.replicas ?? 1);
   return {
-    ...DEFAULTS, title: `Scale ${name}`, verb: "Scale",
+    ...DEFAULTS, title: `Scale ${name}`, verb: "Scale", dryRun: "--dry-run=server",
     fields: [{ name: "replicas", label: "Replicas", value: now, kind: "number" }],
     args: (values) => ["scale", refOf(kind, name), `--replicas=${values["replicas"] ?? now}`, "-n", namespace],
   };
@@ -149,9 +131,10 @@ export function undo(kind: string, set: StatefulSet | Deployment, earlier: { rev
 export function undoWithData(kind: string, { metadata }: StatefulSet | Deployment): Action {
   const { name, namespace = "default" } = metadata;
   return {
-    ...DEFAULTS, title: `Undo the last update of ${name} with its data`, verb: "Undo", hasDryRun: true, isTask: true,
+    ...DEFAULTS, title: `Undo the last update of ${name} with its data`, verb: "Undo", dryRun: "--dry-run", prompts: true,
+    isTask: true,
     args: () => ["rollout", "undo", refOf(kind, name), "--with-data", "-n", namespace],
-    dataLoss: () => "Stop the pods and discard the changes since the update. The current data stays in the trash for 30 days.",
+    dataLoss: () => "Replace the current data as the plan describes.",
   };
 }
 

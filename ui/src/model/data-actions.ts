@@ -1,28 +1,41 @@
-/** Backups, snapshots and restores. Each runs the command of that name, so the command's own checks apply. */
+/** Backups, snapshots and restores. Each runs a command, whose dry run is the plan and whose checks apply. */
 
-import type { Snapshot } from "../data/objects.ts";
-import { choice, DEFAULTS, type Action, type Values } from "./actions.ts";
-import { clock, listed } from "./text.ts";
-import type { Scope, VolumeCopy } from "./volume.ts";
+import type { Permissions } from "../data/permissions.ts";
+import type { PastRestore, RestorePoint } from "../data/recovery.ts";
+import { choice, DEFAULTS, type Action, type Field, type Values } from "./actions.ts";
 
 const TASK = { ...DEFAULTS, isTask: true };
-const RESTORE = { ...TASK, verb: "Restore", hasDryRun: true };
-const IN_PLACE = "In place, replacing the current data";
+/** The properties of an action that runs `stead restore`. */
+export const RESTORE = { ...TASK, verb: "Restore", dryRun: "--dry-run", prompts: true };
+const REPLACES = "Replace the current data as the plan describes.";
+const MODES = {
+  inPlace: "Everything, in place", path: "One file or directory, in place", branch: "As a branch, with new passwords",
+  copy: "As a copy, in another namespace",
+};
+/** The longest name of a namespace. */
+const MAX_NAME = 63;
 
-function isCopy(values: Values): boolean {
-  return values["mode"] === "copy";
+/** The subject of a restore. */
+export interface Target {
+  namespace: string;
+  /** The argument of `stead restore`, such as `sts/db`. */
+  workload: string;
 }
 
-function hasGroupSnapshots({ target }: Scope): boolean {
-  return /^(sts|deploy)\//.test(target);
+/** The copy that the user has chosen. */
+interface Source {
+  title: string;
+  fields: Field[];
+  /** Returns the arguments that select it for `stead restore`. */
+  args: (values: Values) => string[];
+  /** Returns the value of `--at`, which is how `stead branch` selects it. */
+  at?: (values: Values) => string;
+  modes: (keyof typeof MODES)[];
 }
 
-function coverage({ target, claims }: Scope): string[] {
-  return claims.length > 1 ? [`This covers all volumes of ${target}, so that they stay consistent: ${listed(claims)}.`] : [];
-}
-
-function discards(since: string): string {
-  return `Stop the pods and discard the changes since ${since}. The current data stays in the trash for 30 days.`;
+/** Returns whether the commands for groups accept the argument. */
+function isBuiltIn(workload: string): boolean {
+  return /^(sts|deploy)\//.test(workload);
 }
 
 /** Backs up a namespace, which is the smallest unit of a backup. Without `repositories`, the server selects one. */
@@ -32,78 +45,82 @@ export function backUp(namespace: string, repositories: string[]): Action {
     ...TASK, title: `Back up namespace ${namespace}`, verb: "Back up",
     fields: repositories.length > 0 ? [choice("repository", "Repository", options)] : [],
     args: ({ repository }) => ["backup", "create", ...(repository ? [repository] : []), "-n", namespace],
-    notes: () => [
-      "The backup has all volumes and objects of the namespace. Unchanged data is not stored again.",
-      ...(repositories.length > 0 ? []
-        : ["It needs a repository, which an administrator adds in a terminal: stead backup create --init LOCATION"]),
-    ],
+    notes: () => ["The backup has all volumes and objects of the namespace. Unchanged data is not stored again."],
   };
 }
 
-export function takeSnapshot(scope: Scope, claim: string): Action {
-  const target = hasGroupSnapshots(scope) ? scope.target : `pvc/${claim}`;
-  return {
+/** Takes a snapshot of a StatefulSet or a Deployment, or else of the PVC, if there is one. */
+export function takeSnapshot({ namespace, workload }: Target, claim?: string): Action | undefined {
+  const target = isBuiltIn(workload) ? workload : claim && `pvc/${claim}`;
+  return target ? {
     ...TASK, title: `Take a snapshot of ${target}`, verb: "Take snapshot",
-    args: () => ["volume", "snapshot", target, "-n", scope.namespace],
-    notes: () => [
-      ...(hasGroupSnapshots(scope) ? coverage(scope) : []),
-      "A snapshot is stored with its volume, so it is not a backup.",
-    ],
-  };
+    args: () => ["volume", "snapshot", target, "-n", namespace],
+    notes: () => ["A snapshot is stored with its volume, so it is not a backup."],
+  } : undefined;
 }
 
-export function restoreBackup(scope: Scope, { name, location, time }: Pick<VolumeCopy, "name" | "location" | "time">): Action {
-  const { namespace, target } = scope;
+/** Returns the ways to use a copy of an existing workload that the user has the permissions for. */
+function modesOf({ workload }: Target, permissions: Permissions): Source["modes"] {
+  const hasPaths = (isBuiltIn(workload) || workload.startsWith("pvc/")) && permissions.has("runCommands");
+  const hasBranches = isBuiltIn(workload) && permissions.has("createBranches");
+  return ["inPlace", ...(hasPaths ? ["path" as const] : []), ...(hasBranches ? ["branch" as const] : []), "copy"];
+}
+
+/** Restores one copy. A deleted workload has no paths, and nothing to branch from. */
+export function restorePoint(target: Target, point: RestorePoint, isDeleted: boolean, permissions: Permissions): Action {
+  const { kind, name, time, note } = point;
+  // A time selects only the snapshots and backups that `stead restore` would choose itself.
+  const isSelectedByTime = (kind === "Snapshot" || kind === "Backup") && note === undefined;
+  const modes = modesOf(target, isDeleted ? new Set() : permissions).filter((mode) => mode !== "branch" || isSelectedByTime);
+  return restore(target, {
+    title: `from ${kind.toLowerCase()} ${name}`, fields: [], args: () => [`--from=${name}`], at: () => time,
+    modes: kind === "Standby" ? ["inPlace"] : modes,
+  });
+}
+
+/** Restores the newest copy up to a time that the user enters. */
+export function restoreToTime(target: Target, now: Date, permissions: Permissions): Action {
+  const local = new Date(now.getTime() - now.getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+  const at = ({ time = "" }: Values) => new Date(time).toJSON()?.replace(".000", "") ?? time;
+  return restore(target, {
+    title: "to a time", fields: [{ name: "time", label: "Use the newest copy up to", value: local, kind: "time" }],
+    args: (values) => [`--at=${at(values)}`], at, modes: modesOf(target, permissions),
+  });
+}
+
+/** Leaves the choice to `stead restore`, for a workload that is deleted or has lost a volume. */
+export function restoreNewest(target: Target): Action {
+  return restore(target, { title: "with its newest data", fields: [], args: () => [], modes: ["inPlace", "copy"] });
+}
+
+function restore({ namespace, workload }: Target, source: Source): Action {
+  const nameField = (mode: string, label: string): Field => {
+    const value = `${namespace.slice(0, MAX_NAME - mode.length - 1)}-${mode}`;
+    return { name: mode, label, value, kind: "text", isShown: (values) => values["mode"] === mode };
+  };
+  const pathLabel = workload.startsWith("pvc/") ? "Path in the volume" : "Path in the container";
+  const command = (values: Values) => {
+    const { mode, path = "", branch = "", copy = "" } = values;
+    if (mode === "branch") return ["branch", "create", branch, `--from=${workload}`, `--at=${source.at?.(values)}`];
+    const destination = mode === "path" ? [`--path=${path}`] : mode === "copy" ? [`--to-namespace=${copy}`] : [];
+    return ["restore", workload, ...source.args(values), ...destination];
+  };
   return {
-    ...RESTORE, title: `Restore ${target} from backup ${name}`,
+    ...RESTORE, title: `Restore ${workload} ${source.title}`,
     fields: [
-      choice("mode", "Destination", { inPlace: IN_PLACE, copy: "As a copy, in another namespace" }),
-      { name: "to", label: "Namespace of the copy", value: `${namespace.slice(0, 58)}-copy`, kind: "text", isShown: isCopy },
+      ...source.fields, choice("mode", "Restore", Object.fromEntries(source.modes.map((mode) => [mode, MODES[mode]]))),
+      { ...nameField("path", pathLabel), value: "" }, nameField("branch", "Name of the branch"),
+      nameField("copy", "Namespace of the copy"),
     ],
-    args: (values) => [
-      "backup", "restore", location, name, "--only", target, ...(isCopy(values) ? [`--to-namespace=${values["to"]}`] : []),
-      "-n", namespace,
-    ],
-    notes: (values) => (isCopy(values) ? ["The original is unchanged. The copy cannot connect beyond its namespace."] : []),
-    dataLoss: (values) => (isCopy(values) && values["to"] !== namespace ? undefined : discards(clock(time))),
+    args: (values) => [...command(values), "-n", namespace],
+    dataLoss: ({ mode, copy }) => (mode === "branch" || (mode === "copy" && copy !== namespace) ? undefined : REPLACES),
   };
 }
 
-/** Offers a restore in place only if the snapshot covers the whole scope. */
-export function restoreSnapshot(scope: Scope, claim: string, { metadata }: Snapshot, time: number): Action {
-  const group = metadata.labels?.["stead.dev/group-snapshot"];
-  const isWhole = (group !== undefined && hasGroupSnapshots(scope)) || scope.claims.every((other) => other === claim);
+export function undoRestore({ namespace, workload }: Target, { name, paths }: PastRestore): Action {
   return {
-    ...RESTORE, title: `Restore snapshot ${group ?? metadata.name}`,
-    fields: [
-      choice("mode", "Destination", { ...(isWhole && { inPlace: IN_PLACE }), copy: "As a copy, in a new PVC" }),
-      { name: "to", label: "Name of the new PVC", value: `${claim}-copy`, kind: "text", isShown: isCopy },
-    ],
-    args: (values) => [
-      ...(isCopy(values) ? ["volume", "restore", metadata.name, values["to"] ?? ""]
-        : ["restore", scope.target, `--from=${group ?? metadata.name}`]),
-      "-n", scope.namespace,
-    ],
-    notes: (values) => {
-      if (isWhole) return isCopy(values) ? [`${claim} is unchanged.`] : [];
-      return [`This snapshot lacks the other volumes of ${scope.target}, so it is restored only as a copy.`];
-    },
-    dataLoss: (values) => (isCopy(values) ? undefined : discards(clock(time))),
+    ...RESTORE, title: `Undo the restore of ${paths?.join(", ") ?? workload}`, verb: "Undo",
+    args: () => ["restore", workload, `--undo=${name}`, "-n", namespace],
+    dataLoss: () => REPLACES,
   };
-}
-
-export function undoRestore(namespace: string, restore: string): Action {
-  return {
-    ...RESTORE, title: `Undo ${restore}`,
-    args: () => ["backup", "restore", "--undo", restore, "-n", namespace],
-    notes: () => ["This brings back all volumes and objects that the restore replaced."],
-    dataLoss: () => discards("that restore"),
-  };
-}
-
-/** Returns the action that restores a copy, if the API has one. */
-export function restoreCopy(scope: Scope, claim: string, copy: VolumeCopy): Action | undefined {
-  if (copy.role === "backup") return restoreBackup(scope, copy);
-  if (copy.snapshot) return restoreSnapshot(scope, claim, copy.snapshot, copy.time);
-  return copy.role === "trash" && copy.replacedBy ? undoRestore(scope.namespace, copy.replacedBy) : undefined;
 }

@@ -51,7 +51,7 @@ export function isOnNode({ spec }: Volume, { metadata }: KubeNode): boolean {
 
 export function drain(node: string): Action {
   return {
-    ...DEFAULTS, title: `Drain node ${node}`, verb: "Drain", hasDryRun: true, isTask: true,
+    ...DEFAULTS, title: `Drain node ${node}`, verb: "Drain", dryRun: "--dry-run", isTask: true,
     fields: [
       choice("volumes", "Volumes", {
         "": "Move them to other nodes", "--reboot": "Leave them, for a reboot within 30 minutes",

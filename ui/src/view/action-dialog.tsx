@@ -40,8 +40,8 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
   const added = decisions.offered.filter((choice) => decisions.made.includes(choice.line)).flatMap((choice) => choice.args);
   const [args, input, dataLoss] = [[...action.args(values), ...added], action.stdin?.(values), action.dataLoss(values)];
   const line = `${state.program} ${commandLine(args)}${input === undefined ? "" : ` <<'EOF'\n${input}EOF`}`;
-  const plan = useDryRun(action.hasDryRun ? args : []);
-  const isChecked = !action.hasDryRun || plan?.isValid === true;
+  const plan = useDryRun(action.dryRun ? [...args, action.dryRun] : []);
+  const isChecked = !action.dryRun || plan?.isValid === true;
   const offered = choicesOf(plan?.isValid === false ? plan.output : failure, decisions.offered);
   const change = (name: string, value: string) => {
     setValues({ ...values, [name]: value });
@@ -70,7 +70,7 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
           <Input key={field.name} field={field} value={values[field.name] ?? ""} onValue={(value) => change(field.name, value)} />
         ))}
         {action.notes(values).map((note) => <p key={note}>{note}</p>)}
-        {action.hasDryRun && <DryRun plan={plan} />}
+        {action.dryRun && <DryRun plan={plan} />}
         <Choices offered={offered} made={decisions.made} onChange={(made) => setDecisions({ offered, made })} />
         {isChecked && dataLoss !== undefined && (
           <label class="data-loss">
@@ -96,7 +96,7 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
 async function execute(action: Action, args: string[], values: Values, state: LiveState): Promise<string> {
   if (!action.isTask) return (await run(args, action.stdin?.(values))).stdout.trim();
   // The dialog has replaced the command's prompt. The displayed command keeps it.
-  const confirmation = action.dataLoss(values) === undefined ? [] : ["--yes"];
+  const confirmation = action.prompts ? ["--yes"] : [];
   state.lastTask = (await startTask({ page: currentPage(), title: action.title, arguments: [...args, ...confirmation] })).id;
   return "";
 }
@@ -107,7 +107,7 @@ interface Plan {
   isValid: boolean;
 }
 
-/** Returns the result of the command with `--dry-run`, and never that of earlier arguments. */
+/** Returns the result of a dry run, and never that of earlier arguments. */
 function useDryRun(args: string[]): Plan | undefined {
   const [result, setResult] = useState<Plan & { key: string }>();
   const key = commandLine(args);
@@ -115,7 +115,7 @@ function useDryRun(args: string[]): Plan | undefined {
   useEffect(() => {
     if (key === "" || !isSettled) return undefined;
     let isCurrent = true;
-    void run([...args, "--dry-run"]).then(
+    void run(args).then(
       ({ stdout, stderr }) => ({ output: stdout, warnings: stderr, isValid: true }),
       (error: unknown) => ({ output: messageOf(error), warnings: "", isValid: false }),
     ).then((plan) => isCurrent && setResult({ ...plan, key }));
@@ -151,21 +151,16 @@ function Choices({ offered, made, onChange }: Decisions & { onChange: (made: str
 }
 
 function Input({ field, value, onValue }: { field: Field; value: string; onValue: (value: string) => void }): VNode {
-  return (
-    <label class="field">
-      <span>{field.label}</span>
-      {field.kind === "choice"
-        ? (
-          <select value={value} onChange={(event) => onValue(event.currentTarget.value)}>
-            {field.choices?.map((choice) => <option key={choice.value} value={choice.value}>{choice.label}</option>)}
-          </select>
-        )
-        : field.kind === "number"
-          ? <input type="number" min={0} required value={value} onInput={(event) => onValue(event.currentTarget.value)} />
-          : (
-            <input type="text" required value={value} autocomplete="off" spellcheck={false}
-              onInput={(event) => onValue(event.currentTarget.value)} />
-          )}
-    </label>
-  );
+  const onInput = (event: { currentTarget: { value: string } }) => onValue(event.currentTarget.value);
+  const controls = {
+    choice: (
+      <select value={value} onChange={onInput}>
+        {field.choices?.map((choice) => <option key={choice.value} value={choice.value}>{choice.label}</option>)}
+      </select>
+    ),
+    number: <input type="number" min={0} required value={value} onInput={onInput} />,
+    text: <input type="text" required value={value} autocomplete="off" spellcheck={false} onInput={onInput} />,
+    time: <input type="datetime-local" step={1} required value={value} onInput={onInput} />,
+  };
+  return <label class="field"><span>{field.label}</span>{controls[field.kind]}</label>;
 }

@@ -5,41 +5,34 @@ import { useEffect, useRef, useState } from "preact/hooks";
 
 import type { Backup, Restore } from "../data/objects.ts";
 import { messageOf } from "../data/server.ts";
-import { fetchTasks, INTERRUPTED, stopTask, type Task } from "../data/tasks.ts";
+import { INTERRUPTED, stopTask, type Task } from "../data/tasks.ts";
 import type { LiveState } from "../live-state.ts";
-import type { Action } from "../model/actions.ts";
-import { undoRestore } from "../model/data-actions.ts";
-import { undoOfTask } from "../model/files.ts";
 import type { Health } from "../model/health.ts";
-import { canUndo, lastRestore, restoreHealth, restoreSource, STEPS } from "../model/restore.ts";
+import { lastRestore, restoreHealth, STEPS } from "../model/restore.ts";
 import { bytes, commandLine } from "../model/text.ts";
-import type { Scope } from "../model/volume.ts";
 import type { Page } from "../page.ts";
-import { currentPage, formatRoute } from "../route.ts";
+import { formatRoute } from "../route.ts";
 import { Age, Command } from "./common.tsx";
-import { usePoll } from "./hooks.ts";
+import { useTasks } from "./hooks.ts";
 import { Section, useLimit } from "./section.tsx";
 import { Status, StatusIcon } from "./status.tsx";
+import type { Recovery } from "./use-recovery.ts";
 
-const POLL_INTERVAL = 1000;
 const INITIAL_TASKS = 3;
 
-interface Props {
-  state: LiveState;
-  operations?: VNode[];
-  onAction?: (action: Action) => void;
+export function Activity({ state }: { state: LiveState }): VNode {
+  return <ActivityList state={state} all={useTasks(state)} operations={[]} />;
 }
 
-export function Activity({ state, operations = [], onAction }: Props): VNode | null {
+function ActivityList({ state, all, operations }: { state: LiveState; all: Task[]; operations: VNode[] }): VNode | null {
   const [earlier] = useState(state.lastTask);
-  const all = usePoll(String(state.lastTask), POLL_INTERVAL, () => fetchTasks(currentPage())).value ?? [];
   const [tasks, more] = useLimit(all, INITIAL_TASKS);
   if (tasks.length + operations.length === 0) return null;
   return (
     <Section title="Activity">
       {operations}
       {tasks.map((task) => (
-        <TaskProgress key={task.id} task={task} program={state.program} onAction={onAction}
+        <TaskProgress key={task.id} task={task} program={state.program}
           isNew={task.id === state.lastTask && task.id !== earlier} />
       ))}
       {more}
@@ -53,20 +46,13 @@ function taskHealth({ exitCode }: Task): Health {
   return exitCode === 0 ? { state: "done", label: "Done" } : { state: "failed", label: "Failed" };
 }
 
-interface TaskProps extends Pick<Props, "onAction"> {
-  task: Task;
-  program: string;
-  isNew: boolean;
-}
-
-function TaskProgress({ task, program, isNew, onAction }: TaskProps): VNode {
+function TaskProgress({ task, program, isNew }: { task: Task; program: string; isNew: boolean }): VNode {
   const summary = useRef<HTMLElement>(null);
   const [failure, setFailure] = useState("");
   useEffect(() => void (isNew && summary.current?.focus()), [isNew]);
   const stop = () => stopTask(task).then(() => summary.current?.focus(), (error: unknown) => setFailure(messageOf(error)));
   // Other operations run in the cluster, and would continue without their command.
   const canStop = task.exitCode === null && task.arguments[0] === "drain";
-  const undo = undoOfTask(task);
   return (
     <details class="task" id={`task-${task.id}`} open={isNew || task.exitCode !== 0}>
       <summary class="headline" ref={summary}>
@@ -75,7 +61,6 @@ function TaskProgress({ task, program, isNew, onAction }: TaskProps): VNode {
       </summary>
       <Command line={`${program} ${commandLine(task.arguments.filter((word) => word !== "--yes"))}`} />
       {task.output && <pre class="words">{task.output}</pre>}
-      {undo && onAction && <p><button type="button" onClick={() => onAction(undo)}>Undo…</button></p>}
       {canStop && (
         <p class="detail">
           <button type="button" onClick={() => void stop()}>Stop</button> The node stays cordoned, and requested moves continue.
@@ -86,24 +71,19 @@ function TaskProgress({ task, program, isNew, onAction }: TaskProps): VNode {
   );
 }
 
-interface DataProps {
-  page: Page;
-  onAction: (action: Action) => void;
-}
-
-export function DataActivity({ scope, ...props }: DataProps & { scope: Scope }): VNode {
-  const { page } = props;
-  const restore = lastRestore(scope, page.store.all("restores").values(), Date.now());
-  const backups = page.backups().filter(({ status }) => scope.claims.length > 0 && status?.phase === "Running");
+export function DataActivity({ page, recovery: { value: points, tasks } }: { page: Page; recovery: Recovery }): VNode {
+  const restore = points && lastRestore(points, page.store.all("restores").values(), Date.now());
+  const source = points?.restores.find(({ name }) => name === restore?.metadata.name)?.source;
+  const backups = page.backups().filter(({ status }) => Boolean(points?.claims.length) && status?.phase === "Running");
   return (
-    <Activity state={page} onAction={props.onAction} operations={[
-      ...(restore ? [<RestoreProgress key="restore" {...props} restore={restore} />] : []),
+    <ActivityList state={page} all={tasks} operations={[
+      ...(restore ? [<RestoreProgress key="restore" restore={restore} source={source} />] : []),
       ...backups.map((backup) => <BackupProgress key={backup.metadata.uid} backup={backup} />),
     ]} />
   );
 }
 
-function RestoreProgress({ page, restore, onAction }: DataProps & { restore: Restore }): VNode {
+function RestoreProgress({ restore, source }: { restore: Restore; source: string | undefined }): VNode {
   const { metadata: { name, creationTimestamp }, spec, status } = restore;
   const health = restoreHealth(restore);
   const current = Object.keys(STEPS).indexOf(status?.phase ?? "Pending");
@@ -112,12 +92,9 @@ function RestoreProgress({ page, restore, onAction }: DataProps & { restore: Res
     <div class="padded">
       <div class="headline">
         <span role="status"><Status health={health} /></span>
-        <span>from {restoreSource(restore)}{copy && " into namespace"}</span>
-        {copy && <a href={formatRoute({ namespace: copy })}>{copy}</a>}
+        {source && <span>from {source}</span>}
+        {copy && <span>into namespace <a href={formatRoute({ namespace: copy })}>{copy}</a></span>}
         <code class="muted">{name}</code>
-        {canUndo(restore) && page.permissions.has("restoreBackups") && (
-          <button type="button" onClick={() => onAction(undoRestore(page.namespace, name))}>Undo the restore…</button>
-        )}
         <span class="when"><Age at={creationTimestamp} /> ago</span>
       </div>
       {current >= 0 && (

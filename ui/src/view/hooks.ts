@@ -3,7 +3,9 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 
 import { isPermanent } from "../data/server.ts";
+import { fetchTasks, type Task } from "../data/tasks.ts";
 import type { LiveState } from "../live-state.ts";
+import { currentPage } from "../route.ts";
 
 /** Keeps a state open while `key` is unchanged, and renders once per frame with changes. */
 export function useLive<T extends LiveState>(key: string, open: () => T): T {
@@ -58,4 +60,11 @@ export function usePoll<T>(key: string, interval: number, load: () => Promise<T>
     };
   }, [key, interval]);
   return polled;
+}
+
+const TASK_INTERVAL = 1000;
+
+/** Returns the tasks of the current page, newest first. */
+export function useTasks({ lastTask }: LiveState): Task[] {
+  return usePoll(String(lastTask), TASK_INTERVAL, () => fetchTasks(currentPage())).value ?? [];
 }

@@ -5,20 +5,22 @@ import type { VNode } from "preact";
 import { urlsOf } from "../model/ingress.ts";
 import { referencesOf } from "../model/references.ts";
 import { connectionsOf } from "../model/service.ts";
-import { workloadScope } from "../model/volume.ts";
 import { idOf, type Workload } from "../model/workload.ts";
 import type { Page } from "../page.ts";
 import type { Route } from "../route.ts";
 import { DataActivity } from "./activity.tsx";
 import { WorkloadHeader, WorkloadPods, type Controls } from "./card.tsx";
 import { Breadcrumbs } from "./common.tsx";
+import { WorkloadFindings } from "./findings.tsx";
 import { History } from "./history.tsx";
 import { LastBackup } from "./last-backup.tsx";
 import { Alerts } from "./problems.tsx";
+import { RecoveryView } from "./recovery.tsx";
 import { Risks } from "./risks.tsx";
 import { Section } from "./section.tsx";
 import { Services } from "./services.tsx";
 import { UsageSection } from "./usage.tsx";
+import { useRecovery } from "./use-recovery.ts";
 import { YamlButton } from "./yaml.tsx";
 
 /** The kinds whose history can be shown after their deletion. */
@@ -27,9 +29,15 @@ const KINDS = ["StatefulSet", "Deployment", "Job", "CronJob", "Pod"];
 export function WorkloadPage({ route, workloads, ...controls }: Controls & { route: Route; workloads: Workload[] }): VNode {
   const { page } = controls;
   const { namespace } = page;
-  const [type, name = ""] = route.workload?.split("/") ?? [];
+  const [type = "", name = ""] = route.workload?.split("/") ?? [];
   const workload = workloads.find((each) => idOf(each) === route.workload);
   const kind = workload?.kind ?? KINDS.find((each) => each.toLowerCase() === type);
+  // The type of a custom resource has its group.
+  const isRestorable = type === "statefulset" || type === "deployment" || type.split(".").length > 2;
+  const recovery = useRecovery(page, isRestorable ? `${type}/${name}` : "");
+  const isDeleted = recovery.value?.isDeleted === true;
+  // A custom resource is known only by its pods.
+  const exists = workload !== undefined || (recovery.value !== undefined && !isDeleted);
   return (
     <>
       <div>
@@ -41,11 +49,24 @@ export function WorkloadPage({ route, workloads, ...controls }: Controls & { rou
         ) : (
           <header class="workload-header">
             <h1>{name}</h1>
-            <p>{route.workload} {kind ? "was not found" : "has no pods"} in namespace {namespace}.</p>
+            <p>{route.workload} {isDeleted ? "was deleted" : kind ? "was not found" : "has no pods"} in namespace {namespace}.</p>
           </header>
         )}
       </div>
-      {workload && <Details {...controls} workload={workload} range={route.range} />}
+      {workload && (
+        <>
+          <Alerts state={page} alerts={workload.alerts} workloads={[]} isCollapsed={page.explain(workload).length > 0} />
+          <WorkloadFindings page={page} workload={workload} />
+        </>
+      )}
+      <DataActivity page={page} recovery={recovery} />
+      {workload && (
+        <Section title={type === "statefulset" ? "Replicas" : workload.runs ? "Runs" : "Pods"}>
+          <WorkloadPods {...controls} workload={workload} />
+        </Section>
+      )}
+      <RecoveryView page={page} recovery={recovery} exists={exists} onAction={controls.onAction} />
+      {workload && !workload.runs && <Details page={page} workload={workload} range={route.range} />}
       {kind && <History page={page} kind={kind} name={name} pods={workload?.pods ?? []} />}
     </>
   );
@@ -62,29 +83,17 @@ function relatedObjects({ store }: Page, workload: Workload): string[] {
   ];
 }
 
-function Details({ workload, range, ...controls }: Controls & { workload: Workload; range: string | undefined }): VNode {
-  const { page } = controls;
-  const set = workload.type === "statefulset" ? workload.object : undefined;
-  const owner = set || workload.type === "deployment" ? { kind: workload.kind, name: workload.name } : undefined;
-  const scope = workloadScope(workload, page.store.all("persistentvolumeclaims"));
+function Details({ page, workload, range }: { page: Page; workload: Workload; range: string | undefined }): VNode {
+  const { type, kind, name, pods } = workload;
+  const owner = type === "statefulset" || type === "deployment" ? { kind, name } : undefined;
   return (
     <>
-      <Alerts state={page} alerts={workload.alerts} workloads={[]} isCollapsed={page.explain(workload).length > 0} />
-      {scope && <DataActivity page={page} scope={scope} onAction={controls.onAction} />}
-      <Section title={set ? "Replicas" : workload.runs ? "Runs" : "Pods"}>
-        <WorkloadPods {...controls} workload={workload} />
-      </Section>
-      {!workload.runs && (
-        <>
-          <div class="side-by-side">
-            {page.listed.has("services") && <Services page={page} workload={workload} />}
-            {(set ?? (workload.hasClaims || workload.unprotected)) && page.session.isStead
-              && <LastBackup {...controls} workload={workload} scope={scope} />}
-          </div>
-          {page.session.isStead && <Risks key={idOf(workload)} page={page} kind={workload.kind} name={workload.name} />}
-          <UsageSection title="Usage" page={page} owner={owner} pods={workload.pods} range={range} />
-        </>
-      )}
+      <div class="side-by-side">
+        {page.listed.has("services") && <Services page={page} workload={workload} />}
+        <LastBackup workload={workload} />
+      </div>
+      {page.session.isStead && <Risks key={idOf(workload)} page={page} kind={kind} name={name} />}
+      <UsageSection title="Usage" page={page} owner={owner} pods={pods} range={range} />
     </>
   );
 }

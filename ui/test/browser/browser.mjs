@@ -38,8 +38,9 @@ export async function open(address, options = {}) {
   const errors = [];
   page.on("pageerror", (error) => errors.push(String(error.stack ?? error)));
   page.on("console", (message) => {
-    // Chromium logs failed API requests, which the UI already handles.
-    if (message.type() === "error" && !message.text().startsWith("Failed to load resource")) errors.push(message.text());
+    // Chromium logs failed API requests, which the UI already handles, and the attempts to reach a pod that is starting.
+    const isExpected = /^(Failed to load resource|WebSocket connection to '\S+\/exec\?)/.test(message.text());
+    if (message.type() === "error" && !isExpected) errors.push(message.text());
   });
   if (address !== undefined) await page.goto(address);
   return { browser, context, page, errors };

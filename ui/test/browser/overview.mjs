@@ -9,6 +9,7 @@ import { readFile } from "node:fs/promises";
 import {
   button, confirmRestore, create, isAccessible, press, replica, runScenario, section, settled, startTask, succeeds,
 } from "./browser.mjs";
+import { recovery } from "./recovery.mjs";
 
 const SERVICE = "db-replicas-with-a-name-that-needs-much-space";
 
@@ -68,6 +69,11 @@ async function groupsPodsUnderTheirCustomResource(page) {
 
 async function runsACronJob(page) {
   await openWorkload(page, "report");
+  for (const verb of ["Suspend", "Resume"]) {
+    await button(page.getByRole("main"), verb).click();
+    await button(page.getByRole("dialog"), verb).click();
+  }
+  await button(page.getByRole("main"), "Suspend").waitFor();
   await page.getByRole("button", { name: "Run now" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Run", exact: true }).click();
   await section(page, "Runs").getByRole("button", { name: "Completed" }).click();
@@ -98,7 +104,7 @@ async function describesANode(page) {
   await section(page, "Disks").locator(".meter").waitFor();
   await section(page, "If it is lost").getByRole("row", { name: /default\/db everything/ }).waitFor();
   await section(page, "Volumes").getByRole("link", { name: "default/data-db-0" }).click();
-  await section(page, "Copies").getByRole("img", { name: "Live: 1, Snapshot: 0, Backup: 1" }).waitFor();
+  await section(page, "Recovery").getByRole("img", { name: "Snapshot: 0, Backup: 1" }).waitFor();
 }
 
 /** Downloads a file of the current listing by keyboard, and returns its text. */
@@ -113,10 +119,8 @@ async function restoresAndUndoesAFile(page) {
   const files = section(page, "Files");
   const confirm = async (verb) => {
     await press(page.getByRole("dialog").getByRole("checkbox"), "Space");
-    const task = await startTask(page, verb);
-    await succeeds(task);
+    await succeeds(await startTask(page, verb));
     await files.getByRole("combobox").selectOption({ index: 0 });
-    return task;
   };
   await press(button(files, "Browse"));
   await press(button(files, "my site/"));
@@ -129,9 +133,9 @@ async function restoresAndUndoesAFile(page) {
   await isAccessible(page);
   assert.equal(await download(page, "a+b.html"), "saved\n");
   await press(button(files, "Restore a+b.html"));
-  const task = await confirm("Restore");
+  await confirm("Restore");
   assert.equal(await download(page, "a+b.html"), "saved\n");
-  await press(button(task, "Undo…"));
+  await press(recovery(page, "Undo restore"));
   await confirm("Undo");
   assert.equal(await download(page, "a+b.html"), "damaged\n");
 }
@@ -172,14 +176,15 @@ async function fitsANarrowDarkScreen(page) {
 }
 
 async function restoresTheLastBackup(page) {
-  await section(page, "Last backup").getByRole("button", { name: "Restore" }).click();
+  await section(page, "Last backup").getByText("Repository").waitFor();
+  await recovery(page, "Restore backup").click();
   const dialog = page.getByRole("dialog");
   await dialog.getByText("pvc/data-db-0: its pods are stopped").waitFor();
-  await dialog.getByText(/backup restore \S+ [0-9a-f]+ --only sts\/db -n default/).waitFor();
+  await dialog.getByText(/restore sts\/db --from=[0-9a-f]+ -n default/).waitFor();
   const task = await confirmRestore(page);
   await page.reload();
   await succeeds(task);
-  await button(page, "Undo the restore…").waitFor();
+  await recovery(page, "Undo restore restore-").waitFor();
   await settled(page, "db-0");
 }
 

@@ -6,7 +6,7 @@ const [namespace, claim] = process.argv.slice(3);
 
 async function restoresTheNewestBackup(page, address) {
   await page.goto(new URL(`/#/${namespace}/pvc/${claim}`, address).href);
-  await press(button(section(page, "Copies"), /^Restore backup/).first());
+  await press(button(section(page, "Recovery"), /^Restore backup/).first());
   await succeeds(await confirmRestore(page));
 }
 

@@ -8,17 +8,10 @@ import assert from "node:assert/strict";
 import {
   button, confirmRestore, create, isAccessible, press, runScenario, section, send, settled, startTask, succeeds,
 } from "./browser.mjs";
+import { fitsEveryScreen, inPods, recovery, runs, type } from "./recovery.mjs";
 
-/** Runs a shell command in both replicas, and returns the outputs. */
 function inReplicas(page, script, namespace = "default") {
-  const query = new URLSearchParams([["stdout", "true"], ...["sh", "-c", script].map((word) => ["command", word])]);
-  return Promise.all(["db-0", "db-1"].map((pod) => page.evaluate((path) => new Promise((resolve) => {
-    const socket = new WebSocket(`ws://${location.host}${path}`, "v4.channel.k8s.io");
-    const frames = [];
-    socket.binaryType = "arraybuffer";
-    socket.onmessage = ({ data }) => frames.push(new TextDecoder().decode(data));
-    socket.onclose = () => resolve(frames.flatMap((frame) => (frame[0] === "\x01" ? frame.slice(1) : [])).join("").trim());
-  }), `/api/v1/namespaces/${namespace}/pods/${pod}/exec?${query}`)));
+  return inPods(page, namespace, ["db-0", "db-1"], script);
 }
 
 async function expectRows(page, row) {
@@ -27,12 +20,7 @@ async function expectRows(page, row) {
 }
 
 function copies(page, prefix) {
-  return button(section(page, "Copies"), new RegExp(`^Restore ${prefix}`));
-}
-
-async function type(field, text) {
-  await press(field, "Control+A");
-  await field.page().keyboard.type(text);
+  return recovery(page, `Restore ${prefix}`);
 }
 
 async function makesCopies(page) {
@@ -45,7 +33,7 @@ async function makesCopies(page) {
     await press(button(page, opener));
     await succeeds(await startTask(page, verb));
   }
-  await page.getByRole("img", { name: "Live: 1, Snapshot: 1, Backup: 2" }).waitFor();
+  await page.getByRole("img", { name: "Snapshot: 1, Backup: 2" }).waitFor();
   await inReplicas(page, "echo fourth > /data/row");
 }
 
@@ -72,7 +60,7 @@ async function restoresAnOlderBackupAcrossAReload(page) {
 }
 
 async function undoesAndRollsBack(page) {
-  for (const [role, row] of [["trash", "fourth"], ["snapshot", "third"]]) {
+  for (const [role, row] of [["volume", "fourth"], ["snapshot", "third"]]) {
     await press(copies(page, role));
     await succeeds(await confirmRestore(page));
     await expectRows(page, row);
@@ -80,36 +68,22 @@ async function undoesAndRollsBack(page) {
   await isAccessible(page);
 }
 
-async function snapshotOfOneReplicaIsOnlyCopied(page) {
+async function snapshotOfOneReplicaIsAHazard(page) {
   await create(page, "/apis/snapshot.storage.k8s.io/v1/namespaces/default/volumesnapshots", {
     metadata: { name: "single" }, spec: { source: { persistentVolumeClaimName: "data-db-1" } },
   });
+  await section(page, "Recovery").getByRole("row", { name: /single.*It has only pvc\/data-db-1/ }).waitFor();
   await press(copies(page, "snapshot single"));
   const dialog = page.getByRole("dialog");
-  await dialog.getByText("this creates PVC default/data-db-1-copy").waitFor();
-  assert.deepEqual(await dialog.getByRole("option").allTextContents(), ["As a copy, in a new PVC"]);
-  await type(dialog.getByRole("textbox"), "data-db-0");
-  await dialog.getByText("already exists").waitFor();
+  assert.equal(await dialog.getByRole("checkbox", { name: /--accept PartialGroup/ }).isChecked(), false);
   assert.ok(await button(dialog, "Restore").isDisabled());
-  await type(dialog.getByRole("textbox"), "extra");
-  await succeeds(await startTask(page, "Restore"));
-  const { items } = await send(page, "GET", "/api/v1/namespaces/default/persistentvolumeclaims");
-  assert.deepEqual(items.map(({ metadata }) => metadata.name), ["data-db-0", "data-db-1", "extra"]);
-}
-
-async function fitsANarrowDarkScreen(page) {
-  const size = page.viewportSize();
-  await page.setViewportSize({ width: 380, height: 800 });
-  await page.emulateMedia({ colorScheme: "dark" });
-  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 380);
-  await isAccessible(page);
-  await page.setViewportSize(size);
+  await page.keyboard.press("Escape");
 }
 
 async function copiesOnlyIntoAPermittedNamespace(page) {
   await press(copies(page, "backup").first());
   const dialog = page.getByRole("dialog");
-  await press(dialog.getByRole("combobox"), "ArrowDown");
+  await press(dialog.getByRole("combobox"), "End");
   await dialog.getByRole("status").filter({ hasText: /The dry run failed.*jane/ }).waitFor();
   await type(dialog.getByRole("textbox"), "look");
   await succeeds(await startTask(page, "Restore"));
@@ -127,11 +101,6 @@ async function searchesTheLogsOfEarlierPods(page, address) {
   await press(page.getByRole("combobox", { name: "Period" }), "End");
   await page.getByRole("log").filter({ hasText: /row first\s+started with row fourth/ }).waitFor();
   await isAccessible(page);
-}
-
-async function runs(page, line) {
-  const { exitCode, stderr } = await create(page, "/stead/run", { arguments: line.split(" ") });
-  assert.equal(exitCode, 0, stderr);
 }
 
 /** Starts a Deployment on the node that node.mjs does not drain. It mounts the PVC `archive` read-only. */
@@ -180,7 +149,7 @@ async function hazardNeedsItsOwnChoice(page, address) {
   assert.ok(await button(dialog, "Restore").isDisabled());
   await isAccessible(page);
   await press(choice, "Space");
-  await press(dialog.getByRole("checkbox", { name: /discard the changes/ }), "Space");
+  await press(dialog.getByRole("checkbox", { name: /Replace the current data/ }), "Space");
   await succeeds(await startTask(page, "Restore"));
   await runs(page, "rollout status deploy/site");
   await runs(page, "rollout status deploy/other");
@@ -193,7 +162,7 @@ async function nodesAreForbidden(page, address) {
 }
 
 await runScenario([
-  makesCopies, cancellingChangesNothing, restoresAnOlderBackupAcrossAReload, undoesAndRollsBack, snapshotOfOneReplicaIsOnlyCopied,
-  fitsANarrowDarkScreen, copiesOnlyIntoAPermittedNamespace, searchesTheLogsOfEarlierPods, restoresAReadOnlyVolumeAlone,
+  makesCopies, cancellingChangesNothing, restoresAnOlderBackupAcrossAReload, undoesAndRollsBack, snapshotOfOneReplicaIsAHazard,
+  fitsEveryScreen, copiesOnlyIntoAPermittedNamespace, searchesTheLogsOfEarlierPods, restoresAReadOnlyVolumeAlone,
   hazardNeedsItsOwnChoice, nodesAreForbidden,
 ]);

@@ -43,24 +43,6 @@ test("a snapshot is named after its claim and the time", () => {
   assert.equal(action.fields[0]?.value, "data-db-0-20260102-030405");
 });
 
-test("scaling a handwritten set names the counts that it allows", () => {
-  const notes = (members: string, replicas: string) => {
-    const declared = { annotations: { "stead.dev/members": members }, labels: { "app.kubernetes.io/name": "kafka" } };
-    return scaleSet({ ...SET, metadata: { ...SET.metadata, ...declared } }).notes({ replicas }).join();
-  };
-  assert.match(notes("3", "4"), /only to 0 or 3\..*the annotation stead.dev\/members/);
-  assert.match(notes("3+", "2"), /only to 0 or at least 3/);
-  assert.doesNotMatch(notes("3+", "4"), /only to/);
-});
-
-test("scaling a generated database names the command that changes its members", () => {
-  const annotations = { "stead.dev/members": "3", "stead.dev/template-revision": "1" };
-  const generated = { annotations, labels: { "app.kubernetes.io/name": "etcd" } };
-  const action = scaleSet({ ...SET, metadata: { ...SET.metadata, ...generated } });
-  assert.match(action.notes({ replicas: "5" }).join(), /run: stead new etcd \S+ -n \S+ --replicas 5 --apply$/);
-  assert.match(action.notes({ replicas: "0" }).join(), /will be deleted/);
-});
-
 test("an undo with data needs no input, and accepts no hazard", () => {
   const action = undoWithData("StatefulSet", SET);
   assert.deepEqual(action.fields, []);

@@ -1,6 +1,9 @@
 //! Tests `stead ui` in a real browser. The scenarios are in `ui/test/browser`, and `cargo xtask setup` installs their
 //! dependencies.
 
+mod recovery;
+mod truth;
+
 use std::path::Path;
 
 use serde_json::json;
