@@ -10,7 +10,9 @@ const CI: &str = "--as=system:serviceaccount:default:stead-user-ci";
 async fn start() -> Stead {
     let stead = Stead::start().await;
     stead.run(&["create", "serviceaccount", "default"]).await;
-    stead.ok("create configmap kube-root-ca.crt -n kube-system").await;
+    for namespace in ["kube-system", "default"] {
+        stead.ok(&format!("create configmap kube-root-ca.crt -n {namespace}")).await;
+    }
     stead.ok("user add ci --role stead:deploy --server https://api.test").await;
     stead
 }
@@ -177,7 +179,8 @@ async fn pods_that_can_never_start_fail_the_rollout() {
     create(&stead, &starting).await;
     assert_fails(&fail_fast(&stead, "Deployment", CI).await, "pod/a needs configmap/settings");
     stead.ok("create configmap settings").await;
-    assert!(stead.fails("rollout status deploy/web --fail-fast=0s --timeout=1s").await.contains("timed out"));
+    let error = stead.fails("rollout status deploy/web --fail-fast=0s --timeout=1s").await;
+    assert_eq!(error, "error: timed out waiting for the condition\n");
 }
 
 #[tokio::test]
