@@ -31,7 +31,10 @@ try {
   await page.getByText("Insufficient memory").first().waitFor();
   await page.getByText("You cannot list").getByText("nodes").waitFor();
   await section(page, "Volumes").getByRole("link", { name: "files" }).click();
-  await section(page, "Copies").getByText("No copies.").waitFor();
+  await page.getByText("pvc/files has no volume yet").waitFor();
+  await section(page, "History").getByText("pvc/files").waitFor();
+  // A PVC without a volume has nothing to recover.
+  await section(page, "Recovery").waitFor({ state: "detached" });
   assert.deepEqual(await page.getByRole("group", { name: "Actions" }).getByRole("button").allTextContents(), ["YAML"]);
   assert.deepEqual(await page.getByRole("alert").allTextContents(), []);
   assert.deepEqual(errors, []);
