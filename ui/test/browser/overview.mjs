@@ -69,11 +69,11 @@ async function groupsPodsUnderTheirCustomResource(page) {
 
 async function runsACronJob(page) {
   await openWorkload(page, "report");
-  for (const verb of ["Suspend", "Resume"]) {
+  for (const verb of ["Resume", "Suspend"]) {
     await button(page.getByRole("main"), verb).click();
     await button(page.getByRole("dialog"), verb).click();
   }
-  await button(page.getByRole("main"), "Suspend").waitFor();
+  await button(page.getByRole("main"), "Resume").waitFor();
   await page.getByRole("button", { name: "Run now" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Run", exact: true }).click();
   await section(page, "Runs").getByRole("button", { name: "Completed" }).click();

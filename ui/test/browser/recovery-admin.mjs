@@ -28,11 +28,11 @@ async function listsTheCopiesOfAYear(page) {
 
 async function branchesFromAMoment(page) {
   await write(page, "later");
-  const chosen = recovery(page, "Restore snapshot").nth(3);
-  const name = (await chosen.getAttribute("aria-label")).split(" ").at(-1);
-  await chosen.click();
+  await runs(page, "volume snapshot sts/db-0 --name later");
+  await recovery(page, "Restore snapshot later").waitFor();
+  await recovery(page, "Restore snapshot").nth(3).click();
   await page.getByRole("dialog").getByRole("combobox").selectOption("branch");
-  assert.match(await planOf(page), new RegExp(name));
+  assert.match(await planOf(page), /into the new namespace default-branch/);
   await succeeds(await startTask(page, "Restore"));
   await expectRow(page, "seed", "default-branch");
   await expectRow(page, "later");

@@ -5,7 +5,7 @@
 
 import assert from "node:assert/strict";
 
-import { button, isAccessible, runScenario, section, startTask, succeeds } from "./browser.mjs";
+import { button, create, isAccessible, runScenario, section, startTask, succeeds } from "./browser.mjs";
 import {
   agreesWithStatus, confirm, eventually, expectInPods, fitsEveryScreen, goTo, inPods, planOf, recovery, runs, type,
 } from "./recovery.mjs";
@@ -71,6 +71,10 @@ async function eachFileRestoreUndoesItself(page) {
     await expectFiles(page, "a b", expected);
     await row.getByRole("button").waitFor({ state: "detached" });
   }
+  // A page that has not been updated must not apply the restore again.
+  const [, name] = (await runs(page, "restore db --list -n shop")).match(/^(\w+) .* no +data-db-0:\/a, data-db-1:\/a from/m);
+  const { stderr } = await create(page, "/stead/run", { arguments: ["restore", "db", `--undo=${name}`, "-n", "shop", "--yes"] });
+  assert.match(stderr, /has already been undone/);
 }
 
 async function restoresToTheDefaultTime(page) {
@@ -127,6 +131,8 @@ async function restoresADeletedWorkloadAtTheUrlOfItsVolume(page) {
     const { deleted } = await agreesWithStatus(page, ["-n", "shop"]);
     assert.match(deleted[0].description, /in the trash/);
   });
+  const { stdout } = await create(page, "/stead/run", { arguments: ["status", "-n", "shop"] });
+  assert.match(stdout, /^ {2}sts\/db: deleted \S+ ago, .* for up to \d+d.*\n {4}→ stead .*restore sts\/db -n shop$/m);
   await section(page, "Deleted workloads").getByRole("link", { name: /sts\/db$/ }).click();
   await page.getByText("statefulset/db was deleted").waitFor();
   await fitsEveryScreen(page);
