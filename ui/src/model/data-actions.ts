@@ -1,7 +1,7 @@
 /** Backups, snapshots and restores. Each runs a command, whose dry run is the plan and whose checks apply. */
 
 import type { Permissions } from "../data/permissions.ts";
-import type { PastRestore, RestorePoint } from "../data/recovery.ts";
+import type { Deleted, PastRestore, RestorePoint } from "../data/recovery.ts";
 import { choice, DEFAULTS, type Action, type Field, type Values } from "./actions.ts";
 
 const TASK = { ...DEFAULTS, isTask: true };
@@ -91,6 +91,11 @@ export function restoreToTime(target: Target, now: Date, permissions: Permission
 /** Leaves the choice to `stead restore`, for a workload that is deleted or has lost a volume. */
 export function restoreNewest(target: Target): Action {
   return restore(target, { title: "with its newest data", fields: [], args: () => [], modes: ["inPlace", "copy"] });
+}
+
+/** Runs the command that `stead status` prints for a deleted workload. */
+export function restoreDeleted({ workload, arguments: args }: Deleted): Action {
+  return { ...RESTORE, title: `Restore the deleted ${workload}`, args: () => args, dataLoss: () => REPLACES };
 }
 
 function restore({ namespace, workload }: Target, source: Source): Action {

@@ -20,6 +20,17 @@ export function clock(at: number): string {
   return isToday ? TIME.format(at) : `${DAY.format(at)} ${TIME.format(at)}`;
 }
 
+/** Converts the times in a command's output to the browser's time zone, as a terminal shows them. */
+export function localTimes(text: string, timeZone?: string): string {
+  // This locale writes dates as ISO 8601 does.
+  const format = new Intl.DateTimeFormat("sv-SE", {
+    year: "numeric", month: "2-digit", day: "2-digit", hour: "2-digit", minute: "2-digit", second: "2-digit", timeZone,
+    timeZoneName: "short",
+  });
+  return text.replace(/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d) UTC/g, (_, day: string, time: string) =>
+    format.format(new Date(`${day}T${time}Z`)));
+}
+
 const SUFFIXES: Record<string, number> = {
   n: 1e-9, u: 1e-6, m: 1e-3, "": 1, k: 1e3, M: 1e6, G: 1e9, T: 1e12, P: 1e15,
   Ki: 2 ** 10, Mi: 2 ** 20, Gi: 2 ** 30, Ti: 2 ** 40, Pi: 2 ** 50,

@@ -8,7 +8,7 @@ import { startTask } from "../data/tasks.ts";
 import type { LiveState } from "../live-state.ts";
 import type { Action, Field, Values } from "../model/actions.ts";
 import { choicesOf, type Choice } from "../model/hazards.ts";
-import { commandLine } from "../model/text.ts";
+import { commandLine, localTimes } from "../model/text.ts";
 import { currentPage } from "../route.ts";
 import { Command } from "./common.tsx";
 import { useDebounced } from "./hooks.ts";
@@ -40,7 +40,7 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
   const added = decisions.offered.filter((choice) => decisions.made.includes(choice.line)).flatMap((choice) => choice.args);
   const [args, input, dataLoss] = [[...action.args(values), ...added], action.stdin?.(values), action.dataLoss(values)];
   const line = `${state.program} ${commandLine(args)}${input === undefined ? "" : ` <<'EOF'\n${input}EOF`}`;
-  const plan = useDryRun(action.dryRun ? [...args, action.dryRun] : []);
+  const [plan, recheck] = useDryRun(action.dryRun ? [...args, action.dryRun] : []);
   const isChecked = !action.dryRun || plan?.isValid === true;
   const offered = choicesOf(plan?.isValid === false ? plan.output : failure, decisions.offered);
   const change = (name: string, value: string) => {
@@ -53,6 +53,13 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
     setRunning(true);
     setFailure("");
     try {
+      // The command will plan again, and the cluster may have changed while the dialog was open.
+      if (action.prompts && !await recheck()) {
+        setConfirmed("");
+        throw new Error("The plan has changed, so nothing was done. Read it again.");
+      }
+      // The user may have cancelled during that check.
+      if (!dialog.current?.open) return;
       const output = await execute(action, args, values, state);
       // Closing the element returns the focus to the button that opened it.
       dialog.current?.close(output);
@@ -107,31 +114,48 @@ interface Plan {
   isValid: boolean;
 }
 
-/** Returns the result of a dry run, and never that of earlier arguments. */
-function useDryRun(args: string[]): Plan | undefined {
+function fetchPlan(args: string[]): Promise<Plan> {
+  return run(args).then(
+    ({ stdout, stderr }) => ({ output: stdout, warnings: stderr, isValid: true }),
+    (error: unknown) => ({ output: messageOf(error), warnings: "", isValid: false }),
+  );
+}
+
+function withoutAges({ output }: Plan): string {
+  return output.replace(/\(\S+ ago\)/g, "");
+}
+
+/**
+ * Returns the result of a dry run, and never that of earlier arguments. The function repeats the dry run, and returns
+ * whether its plan is the same.
+ */
+function useDryRun(args: string[]): [Plan | undefined, () => Promise<boolean>] {
   const [result, setResult] = useState<Plan & { key: string }>();
   const key = commandLine(args);
   const isSettled = useDebounced(key) === key;
   useEffect(() => {
     if (key === "" || !isSettled) return undefined;
     let isCurrent = true;
-    void run(args).then(
-      ({ stdout, stderr }) => ({ output: stdout, warnings: stderr, isValid: true }),
-      (error: unknown) => ({ output: messageOf(error), warnings: "", isValid: false }),
-    ).then((plan) => isCurrent && setResult({ ...plan, key }));
+    void fetchPlan(args).then((plan) => isCurrent && setResult({ ...plan, key }));
     return () => {
       isCurrent = false;
     };
   }, [key, isSettled]);
-  return result?.key === key ? result : undefined;
+  const shown = result?.key === key ? result : undefined;
+  const recheck = async () => {
+    const plan = await fetchPlan(args);
+    setResult({ ...plan, key });
+    return shown !== undefined && withoutAges(plan) === withoutAges(shown);
+  };
+  return [shown, recheck];
 }
 
 function DryRun({ plan }: { plan: Plan | undefined }): VNode {
   return (
     <div class={plan?.isValid === false ? "dry-run refused" : "dry-run"} role="status">
       <h3>{plan?.isValid === false ? "The dry run failed" : "Dry run"}</h3>
-      <pre>{plan?.output ?? "Checking…"}</pre>
-      {plan?.warnings && <pre class="warnings">{plan.warnings}</pre>}
+      <pre>{plan ? localTimes(plan.output) : "Checking…"}</pre>
+      {plan?.warnings && <pre class="warnings">{localTimes(plan.warnings)}</pre>}
     </div>
   );
 }
@@ -143,7 +167,7 @@ function Choices({ offered, made, onChange }: Decisions & { onChange: (made: str
         <label key={line} class="data-loss">
           <input type="checkbox" checked={made.includes(line)}
             onChange={() => onChange(made.includes(line) ? made.filter((each) => each !== line) : [...made, line])} />
-          <span>Add <code>{commandLine(args)}</code>: {result}</span>
+          <span>Add <code>{commandLine(args)}</code>: {localTimes(result)}</span>
         </label>
       ))}
     </>

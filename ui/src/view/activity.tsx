@@ -9,7 +9,7 @@ import { INTERRUPTED, stopTask, type Task } from "../data/tasks.ts";
 import type { LiveState } from "../live-state.ts";
 import type { Health } from "../model/health.ts";
 import { lastRestore, restoreHealth, STEPS } from "../model/restore.ts";
-import { bytes, commandLine } from "../model/text.ts";
+import { bytes, commandLine, localTimes } from "../model/text.ts";
 import type { Page } from "../page.ts";
 import { formatRoute } from "../route.ts";
 import { Age, Command } from "./common.tsx";
@@ -60,7 +60,7 @@ function TaskProgress({ task, program, isNew }: { task: Task; program: string; i
         <span class="when"><Age at={task.started} /> ago</span>
       </summary>
       <Command line={`${program} ${commandLine(task.arguments.filter((word) => word !== "--yes"))}`} />
-      {task.output && <pre class="words">{task.output}</pre>}
+      {task.output && <pre class="words">{localTimes(task.output)}</pre>}
       {canStop && (
         <p class="detail">
           <button type="button" onClick={() => void stop()}>Stop</button> The node stays cordoned, and requested moves continue.
@@ -92,7 +92,7 @@ function RestoreProgress({ restore, source }: { restore: Restore; source: string
     <div class="padded">
       <div class="headline">
         <span role="status"><Status health={health} /></span>
-        {source && <span>from {source}</span>}
+        {source && <span>from {localTimes(source)}</span>}
         {copy && <span>into namespace <a href={formatRoute({ namespace: copy })}>{copy}</a></span>}
         <code class="muted">{name}</code>
         <span class="when"><Age at={creationTimestamp} /> ago</span>

@@ -6,8 +6,8 @@ import { fetchPermissions } from "../data/permissions.ts";
 import { fetchDeleted, type Deleted } from "../data/recovery.ts";
 import type { LiveState } from "../live-state.ts";
 import type { Action } from "../model/actions.ts";
-import { restoreNewest } from "../model/data-actions.ts";
-import { age, commandLine } from "../model/text.ts";
+import { restoreDeleted } from "../model/data-actions.ts";
+import { age, commandLine, localTimes } from "../model/text.ts";
 import type { Workload } from "../model/workload.ts";
 import { formatRoute } from "../route.ts";
 import { Command } from "./common.tsx";
@@ -38,7 +38,7 @@ export function DeletedWorkloads({ state, namespace, workloads, onAction }: Prop
           Name: ({ namespace: own, workload }) => (workload.startsWith("ns/") ? workload
             : <a href={formatRoute({ namespace: own, workload })}>{namespace === undefined && `${own}/`}{workload}</a>),
           "Time left": ({ expires }) => (expires === null ? "no limit" : age(new Date().toISOString(), Date.parse(expires))),
-          Data: ({ description }) => description,
+          Data: ({ description }) => localTimes(description),
           Action: (deleted) => <Restore deleted={deleted} program={state.program} onAction={onAction} />,
         }} />
     </Section>
@@ -51,6 +51,6 @@ function Restore({ deleted, program, onAction }: Pick<Props, "onAction"> & { del
   if (!permissions?.has("restoreBackups")) return null;
   // The other commands work on a node's disk.
   if (args[0] !== "restore") return <Command line={`${program} ${commandLine(args)}`} />;
-  const open = () => onAction(restoreNewest(deleted));
+  const open = () => onAction(restoreDeleted(deleted));
   return <button type="button" aria-label={`Restore ${workload}`} onClick={open}>Restore…</button>;
 }

@@ -1,13 +1,13 @@
 /** The log of a pod or of a workload, with the choice of the container and the period. */
 
 import type { VNode } from "preact";
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 
 import type { Pod } from "../data/objects.ts";
 import { isProblem } from "../model/health.ts";
 import { historyTarget, logArguments, PERIODS, type Period } from "../model/log.ts";
 import { blockingContainer, containersOf } from "../model/pod.ts";
-import { commandLine } from "../model/text.ts";
+import { clock, commandLine } from "../model/text.ts";
 import type { Workload } from "../model/workload.ts";
 import type { Page } from "../page.ts";
 import { Command } from "./common.tsx";
@@ -38,7 +38,9 @@ export function Log({ page, target, pod, workload }: Props): VNode {
     target: pod && period === "history" ? historyTarget(pod) : target,
     container: containers.length > 1 ? container : undefined,
   });
-  const key = [...args, search, pod?.metadata.uid, hasLog(pod, container)].join();
+  const [loads, setLoads] = useState(0);
+  const key = [...args, search, pod?.metadata.uid, hasLog(pod, container), loads].join();
+  const readAt = useMemo(() => Date.now(), [key]);
   return (
     <div class="log-of">
       <div class="choices">
@@ -57,6 +59,12 @@ export function Log({ page, target, pod, workload }: Props): VNode {
               .map(([value, { label }]) => <option key={value} value={value}>{label}</option>)}
           </select>
         ) : session.isStead && <span class="muted">{PERIODS.history.label}</span>}
+        {period !== "follow" && (
+          <>
+            <span class="muted">until {clock(readAt)}</span>
+            <button type="button" onClick={() => setLoads(loads + 1)}>Refresh</button>
+          </>
+        )}
       </div>
       <LogLines key={key} name={target} args={args} search={search} isConnected={page.connection === "open"} />
       <Command line={`${program} logs ${commandLine(args)}${search && ` | grep -iF -e ${commandLine([search])}`}`} />

@@ -9,7 +9,7 @@ import { messageOf } from "../data/server.ts";
 import type { Action } from "../model/actions.ts";
 import { backUp, restoreNewest, restorePoint, restoreToTime, takeSnapshot, undoRestore } from "../model/data-actions.ts";
 import { LANES, momentsOf, type Moment } from "../model/moments.ts";
-import { clock, commandLine, listed } from "../model/text.ts";
+import { clock, commandLine, listed, localTimes } from "../model/text.ts";
 import type { Page } from "../page.ts";
 import { Age, Command, withCode } from "./common.tsx";
 import { usePoll } from "./hooks.ts";
@@ -119,7 +119,7 @@ function TimeLine({ page, points, onAction }: Props & { points: RestorePoints })
           Time: ({ time }) => (
             <span>{clock(time)} <span class="muted">· <Age at={new Date(time).toISOString()} /> ago</span></span>
           ),
-          Details: ({ detail }) => detail && <span>{withCode(detail)}</span>,
+          Details: ({ detail }) => detail && <span>{withCode(localTimes(detail))}</span>,
           Action: (moment) => <MomentButton moment={moment} onClick={handlerOf(moment)} />,
         }} />
     </>

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { button, runScenario, section, startTask, succeeds } from "./browser.mjs";
+import { button, create, runScenario, section, startTask, succeeds } from "./browser.mjs";
 import {
   agreesWithStatus, confirm, eventually, expectInPods, fitsEveryScreen, goTo, inPods, planOf, recovery, runs,
 } from "./recovery.mjs";
@@ -30,9 +30,11 @@ async function branchesFromAMoment(page) {
   await write(page, "later");
   await runs(page, "volume snapshot sts/db-0 --name later");
   await recovery(page, "Restore snapshot later").waitFor();
-  await recovery(page, "Restore snapshot").nth(3).click();
+  const chosen = recovery(page, "Restore snapshot").nth(3);
+  const name = (await chosen.getAttribute("aria-label")).split(" ").at(-1);
+  await chosen.click();
   await page.getByRole("dialog").getByRole("combobox").selectOption("branch");
-  assert.match(await planOf(page), /into the new namespace default-branch/);
+  assert.match(await planOf(page), new RegExp(`namespace default-branch:\n.* from snapshot ${name} of`));
   await succeeds(await startTask(page, "Restore"));
   await expectRow(page, "seed", "default-branch");
   await expectRow(page, "later");
@@ -61,6 +63,27 @@ async function restoresADeletedWorkloadFromTheOverview(page) {
   await section(page, "Deleted workloads").waitFor({ state: "detached" });
 }
 
+async function restoresAWorkloadThatWasAppliedAgain(page) {
+  const { metadata: { name }, apiVersion, kind, spec } = JSON.parse(await runs(page, "get sts/db-0 -o json"));
+  await runs(page, "delete sts/db-0 pvc/database-db-0-0");
+  await section(page, "Deleted workloads").getByText("in the trash").waitFor();
+  await button(section(page, "Deleted workloads"), "Restore sts/db-0").click();
+  await planOf(page);
+  await create(page, "/apis/apps/v1/namespaces/default/statefulsets", { apiVersion, kind, metadata: { name }, spec });
+  await expectRow(page, "seed");
+  // The user has not seen a plan that replaces the new volume.
+  const dialog = page.getByRole("dialog");
+  await dialog.getByRole("checkbox").click();
+  await button(dialog, "Restore").click();
+  await dialog.getByRole("alert").getByText("The plan has changed").waitFor();
+  await button(dialog, "Cancel").click();
+  await section(page, "Deleted workloads").getByText("it has started again without data").waitFor();
+  await button(section(page, "Deleted workloads"), "Restore sts/db-0").click();
+  await confirm(page);
+  await expectRow(page, "last");
+  await section(page, "Deleted workloads").waitFor({ state: "detached" });
+}
+
 async function countsAStoppedSetAndAnUnusedVolume(page) {
   await runs(page, "scale sts/db-1 --replicas=0");
   await runs(page, "delete deploy/app-2");
@@ -72,5 +95,5 @@ async function countsAStoppedSetAndAnUnusedVolume(page) {
 
 await runScenario([
   listsTheCopiesOfAYear, branchesFromAMoment, restoresTheOldestBackupFromItsMark, restoresADeletedWorkloadFromTheOverview,
-  countsAStoppedSetAndAnUnusedVolume,
+  restoresAWorkloadThatWasAppliedAgain, countsAStoppedSetAndAnUnusedVolume,
 ]);

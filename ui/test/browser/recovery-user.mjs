@@ -69,12 +69,16 @@ async function eachFileRestoreUndoesItself(page) {
     await row.getByRole("button").click();
     await confirm(page, "Undo");
     await expectFiles(page, "a b", expected);
-    await row.getByRole("button").waitFor({ state: "detached" });
+    await row.waitFor({ state: "detached" });
   }
   // A page that has not been updated must not apply the restore again.
-  const [, name] = (await runs(page, "restore db --list -n shop")).match(/^(\w+) .* no +data-db-0:\/a, data-db-1:\/a from/m);
+  const [, name] = (await runs(page, "restore db --list -n shop")).match(/^(\w+)-undo .*data-db-1:\/a from the trash/m);
   const { stderr } = await create(page, "/stead/run", { arguments: ["restore", "db", `--undo=${name}`, "-n", "shop", "--yes"] });
   assert.match(stderr, /has already been undone/);
+  await recovery(page, `Undo restore ${name}-undo`).click();
+  await confirm(page, "Undo");
+  await expectFiles(page, "a b", "a1 b2");
+  await shell(page, "echo a2 > a");
 }
 
 async function restoresToTheDefaultTime(page) {

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { age, bytes, commandLine, quantity, withoutEscapes } from "../../src/model/text.ts";
+import { age, bytes, commandLine, localTimes, quantity, withoutEscapes } from "../../src/model/text.ts";
 
 test("ages are short, and never negative", () => {
   const now = Date.parse("2026-01-03T00:00:00Z");
@@ -23,4 +23,10 @@ test("displayed commands are shell-quoted", () => {
 
 test("only ANSI escapes are stripped from logs", () => {
   assert.equal(withoutEscapes("\u001b[1;32mok\u001b[0m <b>\u001b]0;title\u0007\r\nx"), "ok <b>\nx");
+});
+
+test("the times in a plan are local", () => {
+  const plan = "the writes since 2027-01-09 23:48:59 UTC are lost";
+  assert.equal(localTimes(plan, "Europe/Berlin"), "the writes since 2027-01-10 00:48:59 CET are lost");
+  assert.equal(localTimes(plan, "UTC"), plan);
 });

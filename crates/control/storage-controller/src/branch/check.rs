@@ -1,6 +1,6 @@
 //! Checks that a refresh can succeed before it copies anything, and records its plan in the status.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use copy_plan::{Contents, Origin, Request};
 use http::Method;
@@ -36,12 +36,14 @@ impl Job<'_> {
         warnings.extend(unselected_databases(&world, branch, &objects));
         let mut contents = plan_branch(&world, &request(&world, branch, &groups), objects)?;
         warnings.append(&mut contents.warnings);
-        let needed = groups.iter().filter(|group| !group.claims.is_disjoint(&contents.needed));
+        let needed =
+            Vec::from_iter(groups.iter().filter(|group| !group.claims.is_disjoint(&contents.needed)));
+        let copies = self.find_copies(&world, &needed, is_admin).await?;
         let captured = Vec::from_iter(
-            needed.filter_map(|group| group.workloads().next()).filter(|_| branch.at().is_none()),
+            needed.iter().filter_map(|group| group.workloads().next()).filter(|_| branch.at().is_none()),
         );
         cx.update_status(branch, |status| {
-            record(status, &contents);
+            record(status, &contents, &copies);
             status.warnings = warnings;
             status.captured = captured.iter().map(|workload| workload.argument()).collect();
             // Later refreshes record the request that they serve when they begin.
@@ -134,15 +136,18 @@ fn request<'a>(world: &World, branch: &'a Branch, groups: &[Group]) -> Request<'
     Request { branch, part: Part::Main, available, uncaptured, primaries: branch::primaries(world, source) }
 }
 
-fn record(status: &mut BranchStatus, contents: &Contents) {
+fn record(status: &mut BranchStatus, contents: &Contents, copies: &BTreeMap<String, String>) {
     let describe = |origin: &Origin| match origin {
         Origin::Source(claim) => format!("a copy of pvc/{claim}"),
         Origin::Hidden(Part::Load) => "loaded from the dump of a hidden copy".to_owned(),
         Origin::Hidden(_) => "a copy without the source's passwords".to_owned(),
         Origin::Empty => "empty".to_owned(),
     };
-    status.volumes =
-        contents.volumes.iter().map(|(claim, origin)| (claim.clone(), describe(origin))).collect();
+    let describe_with_copy = |(claim, origin): (&String, &Origin)| {
+        let copy = copies.get(claim).filter(|_| !matches!(origin, Origin::Empty));
+        (claim.clone(), describe(origin) + &copy.map(|copy| format!(", from {copy}")).unwrap_or_default())
+    };
+    status.volumes = contents.volumes.iter().map(describe_with_copy).collect();
     status.databases.clone_from(&contents.databases);
     status.missing_secrets.clone_from(&contents.missing_secrets);
     status.hazards.clone_from(&contents.hazards);

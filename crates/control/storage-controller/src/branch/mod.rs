@@ -1,6 +1,7 @@
 //! Executes the refreshes of Branches, one [`Step`] at a time.
 
 mod check;
+mod copies;
 mod namespaces;
 mod scripts;
 

@@ -105,7 +105,16 @@ impl Job {
                     || members.claims.iter().any(|claim| subject.claims.contains_key(claim))
             });
             if !is_listed {
-                subjects.push((members, inventory.subject(members).await));
+                let mut subject = inventory.subject(members).await;
+                // A pasted command must not replace the original.
+                subject.advised_command = self.restore.is_copy().then(|| {
+                    let target = self.restore.target_namespace();
+                    format!(
+                        "stead restore {} -n {} --to-namespace {target}",
+                        subject.argument, subject.namespace
+                    )
+                });
+                subjects.push((members, subject));
             }
         }
         subjects

@@ -43,6 +43,7 @@ pub fn plan(
         return Err(Rejection::NamespaceTerminating(namespace));
     }
     check_concurrency(world, restore, source)?;
+    super::replaced::check(world, restore)?;
     if restore.is_copy() && !restore.spec.no_isolation {
         check_isolation(world, &namespace, source)?;
     }

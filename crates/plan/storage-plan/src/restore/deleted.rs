@@ -11,17 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::time::human_age;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use plan_core::namespaces::is_disposable;
-use plan_core::objects::{is_terminating, name};
+use plan_core::objects::{is_terminating, name, uid};
+use plan_core::storage::matching::volume_name;
 use plan_core::storage::{claim_record, provisioner};
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Key, World, group};
 use serde::{Deserialize, Serialize};
 
-use super::choice::Members;
+use super::choice::{DELETION_SPREAD, Members};
 use crate::backup::ceiling::{self, Ceiling, logs};
 use crate::backup::record::report::Report;
-use crate::copies::StoredCopy;
+use crate::copies::{CopyName, Origin, StoredCopy};
 use crate::space::trash::RETENTION;
 
 /// The start of an argument that names a PVC.
@@ -211,8 +213,55 @@ impl<'w> Search<'w> {
             entry.claims.extend(one.claims);
         }
         let mut all = Vec::from_iter(merged.into_values().filter_map(|one| self.describe_one(one, backups)));
+        all.extend(Workload::all(self.world).filter_map(|workload| self.describe_recreated(workload)));
         all.sort_by_key(|(time, _)| Reverse(*time));
         all.into_iter().map(|(_, deleted)| deleted).collect()
+    }
+
+    /// Describes a workload whose volumes were all deleted, and which has started again with empty ones.
+    fn describe_recreated(&self, workload: Workload<'w>) -> Option<(Option<Timestamp>, Deleted)> {
+        let namespace = workload.namespace();
+        let former_volume = |claim: &PersistentVolumeClaim| {
+            // A volume that returns from the trash keeps the name that its first PVC has given it.
+            let is_new = volume_name(claim).is_some_and(|volume| volume.ends_with(uid(&claim.metadata)));
+            self.volumes.get(&Key::from_meta(&claim.metadata)).filter(|_| is_new)
+        };
+        let volumes: Vec<_> = workload.claims(self.world).map(former_volume).collect::<Option<_>>()?;
+        let last = volumes.iter().max_by_key(|volume| volume.deleted_at)?;
+        // Replicas that were rebuilt in turn have kept their data.
+        let are_together =
+            volumes.iter().all(|one| last.deleted_at.duration_since(one.deleted_at) < DELETION_SPREAD);
+        let is_restored = workload.claims(self.world).filter_map(volume_name).any(|volume| {
+            let restores = self.world.restores.iter().filter(|restore| restore.status.replaced);
+            let mut entries = restores.flat_map(|restore| &restore.status.volumes);
+            entries.any(|entry| CopyName::matches(&entry.staged_as, volume, Origin::Replaced))
+        });
+        if !are_together || is_restored || is_disposable(self.world, namespace) {
+            return None;
+        }
+        let argument = workload.reference().argument();
+        let deleted = Deleted {
+            namespace: namespace.to_owned(),
+            expires: last.expires,
+            description: format!("it has started again without data; it was {}", self.describe_volume(last)),
+            arguments: ["restore", &argument, "-n", namespace, "--from", &last.name]
+                .map(str::to_owned)
+                .into(),
+            workload: argument,
+        };
+        Some((Some(last.deleted_at), deleted))
+    }
+
+    fn describe_volume(&self, volume: &LeftVolume) -> String {
+        let age = human_age(volume.deleted_at.min(self.now), self.now);
+        let place = volume
+            .expires
+            .map_or_else(|| "retained".to_owned(), |end| format!("in the trash {}", self.time_left(end)));
+        format!("deleted {age} ago, and its data is {place}")
+    }
+
+    fn time_left(&self, end: Timestamp) -> String {
+        format!("for up to {}", human_age(self.now, end.max(self.now)))
     }
 
     /// Also returns the time of the newest copy.
@@ -229,32 +278,26 @@ impl<'w> Search<'w> {
         let last = left.max_by_key(|volume| volume.deleted_at);
         let mut arguments = vec!["restore", &workload, "-n", &namespace];
         let of_backup = |time: Timestamp| format!("the backup of {}", time.strftime("%Y-%m-%d %H:%M:%S UTC"));
-        let time_left = |end: Timestamp| format!("for up to {}", human_age(self.now, end.max(self.now)));
         let has_claims = keys.iter().any(|key| exists(&key));
         // A replica that was scaled down earlier is no part of the data that a workload has left.
         let last = last.filter(|last| !has_claims || backup.is_none_or(|backup| backup <= last.deleted_at));
         let (expires, description) = match (last, backup) {
             (Some(volume), _) => {
-                let age = human_age(volume.deleted_at.min(self.now), self.now);
-                let place = match volume.expires {
-                    Some(end) => format!("in the trash {}", time_left(end)),
-                    None => "retained".to_owned(),
-                };
                 let rest = match backup {
                     Some(time) => format!("; {} has older data", of_backup(time)),
                     None if was_backed_up => String::new(),
                     None => {
                         let verb = if volume.expires.is_some() { "undelete" } else { "adopt" };
                         arguments = vec!["volume", verb, &volume.name];
-                        format!("; it has no backup, so run the command on node {}", volume.node)
+                        format!("; apply its manifest and restore it, or run this on node {}", volume.node)
                     }
                 };
-                (volume.expires, format!("deleted {age} ago, and its data is {place}{rest}"))
+                (volume.expires, self.describe_volume(volume) + &rest)
             }
             (None, _) if has_claims => (None, "its PVCs still exist".to_owned()),
             (None, Some(time)) => {
                 let end = self.end_under_ceiling(&namespace, |_| time);
-                let period = end.map_or_else(|| "until you remove it".to_owned(), time_left);
+                let period = end.map_or_else(|| "until you remove it".to_owned(), |end| self.time_left(end));
                 (end, format!("{} stays {period}", of_backup(time)))
             }
             (None, None) => return None,

@@ -27,6 +27,7 @@ mod promoted;
 pub mod quota;
 pub mod rehearsals;
 mod rejection;
+pub mod replaced;
 pub mod revert;
 pub mod revisions;
 pub mod selection;

@@ -121,6 +121,11 @@ pub enum Rejection {
     RestoreMissing(String, String),
     #[error("restore/{0} has already been undone by restore/{1}")]
     AlreadyUndone(String, String),
+    #[error(
+        "restore/{restore} has changed the version of {workload} since that data was written: reverse it first, with \
+         --undo={restore}, or restore only the data, with --from {volume} --keep-objects"
+    )]
+    OtherVersion { workload: String, restore: String, volume: String },
     #[error("restore/{0} has replaced nothing in namespace {1}, so it cannot be undone")]
     NothingReplaced(String, String),
     #[error(

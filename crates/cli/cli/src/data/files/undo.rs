@@ -22,6 +22,8 @@ use crate::session::Session;
 const MAX_CONCURRENT_REQUESTS: usize = 8;
 /// The hazard of undoing a restore while a node that may have made a later one does not respond.
 const UNKNOWN_LAST_RESTORE: &str = "UnknownLastRestore";
+/// The end of the name of a restore's undo.
+const UNDO_SUFFIX: &str = "-undo";
 
 /// The changes that an undo of one command reverses.
 pub(crate) struct FileRestore {
@@ -58,18 +60,18 @@ pub(crate) async fn last_of_claims(
     Ok(FileRestore::last(changes))
 }
 
-/// Returns the restore of files with this name, if it is in effect.
+/// Returns the restore of files, or the undo of one, with this name, if it is in effect.
 pub(crate) async fn named(session: &Session, claims: &BTreeSet<String>, name: &str) -> Result<FileRestore> {
     let (mut changes, failures) = restores_of(session, claims).await;
     // An undo in only some replicas would leave them with different files.
     if let Some(failure) = failures.first() {
         bail!("nothing was changed, because that restore may have changed a path in {failure}");
     }
-    changes.retain(|(_, change)| command_of(change) == name);
+    changes.retain(|(_, change)| command_of(change) == name.strip_suffix(UNDO_SUFFIX).unwrap_or(name));
     let found = FileRestore::last(changes).with_context(|| {
         format!("--undo: there is no restore {name:?}: `stead restore WORKLOAD --list` lists them")
     })?;
-    if found.is_reversed() {
+    if found.is_reversed() != name.ends_with(UNDO_SUFFIX) {
         bail!("--undo: the restore {name} has already been undone");
     }
     Ok(found)
@@ -93,13 +95,12 @@ pub(crate) async fn add_to(session: &Session, points: &mut RestorePoints) {
         let Some(restore) = FileRestore::last(changes) else { continue };
         let copy = restore.changes.iter().find_map(|(_, change)| change.copy.as_deref());
         let paths = restore.changes.iter().map(|(claim, change)| location_of(claim, change).to_string());
-        let past = PastRestore {
-            name,
-            time: restore.time,
-            source: copy.map_or_else(|| "a copy".to_owned(), |copy| points.describe_copy(copy)),
-            paths: paths.collect(),
-            can_undo: !restore.is_reversed(),
+        let origin = copy.map_or_else(|| "a copy".to_owned(), |copy| points.describe_copy(copy));
+        let (name, source) = match restore.is_reversed() {
+            true => (format!("{name}{UNDO_SUFFIX}"), format!("the trash (before its restore from {origin})")),
+            false => (name, origin),
         };
+        let past = PastRestore { name, time: restore.time, source, paths: paths.collect(), can_undo: true };
         points.add_restore(past);
     }
 }
@@ -175,7 +176,7 @@ impl FileRestore {
         writeln!(session.out, "undoing the {action} of these paths at {time}");
         let mut plan = ChangePlan::default();
         for (claim, change) in &self.changes {
-            let effect = "its former files return, and the current ones are kept";
+            let effect = "its former files return, and the current ones move to the trash";
             plan.add_effect(location_of(claim, change).to_string(), effect);
         }
         gate(&session.out, &plan, Consent::from_yes(yes || dry_run))?;

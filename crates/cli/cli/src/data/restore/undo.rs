@@ -6,7 +6,7 @@ use plan_core::World;
 use plan_core::objects::{name, namespace};
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::restore::choice::{self, Members, Subject};
-use storage_plan::restore::{self as api, RestoreSpec};
+use storage_plan::restore::{self as api, RestoreSpec, replaced};
 
 use super::{Restore, lost_writes, target};
 use crate::data::backup::selective;
@@ -33,9 +33,6 @@ pub(super) async fn run(
             restore.status.replaced && !restore.is_copy() && restore.source_namespace() == session.namespace
         }
     };
-    let revision = |restore: &api::Restore| {
-        restore.metadata.resource_version.as_ref().and_then(|text| text.parse::<u64>().ok())
-    };
     let restores = world.restores.iter().chain(system.restores.iter()).map(|restore| &**restore);
     let mut restores = restores.filter(is_relevant);
     let claims = match &subject {
@@ -54,7 +51,7 @@ pub(super) async fn run(
             }
         };
     }
-    let last = restores.max_by_key(|restore| (ended(restore), revision(restore)));
+    let last = restores.max_by_key(|restore| replaced::order(restore));
     let replaced_at = last.and_then(ended).max(subject.as_ref().and_then(Subject::forked_at));
     if let Some(of_path) = files::undo::last_of_claims(session, &claims, &flags.accept).await?
         && Some(of_path.time) > replaced_at

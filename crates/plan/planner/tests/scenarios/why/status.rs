@@ -125,3 +125,20 @@ fn lost_node_affects_the_workloads_whose_warnings_it_covers() {
     let found = status(&sim);
     assert!(found.contains("broken node/node-a [statefulset/web]") && !found.contains("starting"), "{found}");
 }
+
+#[test]
+fn namespace_user_sees_an_unused_claim_as_broken_only_if_it_has_failed() {
+    let mut sim = sim_after("set replicas=0");
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let metadata = json!({"name": "spare", "namespace": "default"});
+    sim.create_object(
+        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec}),
+    );
+    for kind in [("v1", "PersistentVolume"), ("storage.k8s.io/v1", "StorageClass")] {
+        sim.world.replace(kind, Vec::new(), u64::from(u32::MAX));
+        sim.world.hide(kind);
+    }
+    assert_eq!(status(&sim), "");
+    let failure = warning("PersistentVolumeClaim/spare", 0, "ProvisioningFailed", "there is no such class");
+    assert_eq!(status_with(&sim, json!([failure])), "broken persistentvolumeclaim/spare []");
+}

@@ -31,6 +31,7 @@ pub use passed_over::{newer_in_silent_repository, unread_backup};
 pub use refusal::Refusal;
 pub use state::State;
 pub use states::before_promotion;
+pub(crate) use subject::DELETION_SPREAD;
 pub use subject::{Claim, Subject};
 
 /// The kinds that [`Members`] and [`Subject`] read in a namespace.

@@ -9,7 +9,9 @@ use plan_core::objects::{name, namespace};
 use serde::{Deserialize, Serialize};
 
 use super::{Request, State, Subject, candidates, choose, passed_over, states};
-use crate::restore::{CURRENT_COPY, CopyKind, EMPTY_COPY, Restore, RestoreSource, RestoreSpec, check};
+use crate::restore::{
+    CURRENT_COPY, CopyKind, EMPTY_COPY, Restore, RestoreSource, RestoreSpec, check, replaced,
+};
 
 /// The ways back of one group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -76,7 +78,7 @@ impl RestorePoints {
     pub fn new(world: &World, subject: &Subject, is_deleted: bool) -> Self {
         let request = Request::default();
         let mut states = candidates(subject, &request);
-        for state in replaced(subject) {
+        for state in replaced_states(subject) {
             let place = states.iter().position(|other| other.time <= state.time).unwrap_or(states.len());
             states.insert(place, state);
         }
@@ -108,7 +110,10 @@ impl RestorePoints {
             restores: Vec::new(),
             warnings: passed_over::unreadable(subject),
         };
-        for restore in world.restores.iter().filter(|restore| subject.is_changed_by(restore)) {
+        let mut restores =
+            Vec::from_iter(world.restores.iter().filter(|restore| subject.is_changed_by(restore)));
+        restores.sort_by_key(|restore| replaced::order(restore));
+        for restore in restores {
             let past = PastRestore {
                 name: name(&restore.metadata).to_owned(),
                 time: restore.status.last_transition_time.as_ref().map(|time| time.0).unwrap_or_default(),
@@ -164,7 +169,7 @@ pub fn origin(restore: &Restore) -> String {
 }
 
 /// Returns the data that each restore has moved to the trash.
-fn replaced(subject: &Subject) -> Vec<State> {
+fn replaced_states(subject: &Subject) -> Vec<State> {
     let copies = subject.claims.values().flat_map(super::Claim::own_copies);
     let mut listed = BTreeSet::new();
     let mut states = Vec::new();
@@ -192,10 +197,11 @@ fn can_undo(world: &World, subject: &Subject, restore: &Restore) -> bool {
     let spec = RestoreSpec { undo: Some(own.to_owned()), from_namespace, ..RestoreSpec::default() };
     let mut undo = Restore { spec, ..Restore::default() };
     undo.metadata.namespace = Some(namespace(&restore.metadata).to_owned());
-    let mut replaced = restore.status.volumes.iter().filter(|volume| volume.had_data);
-    let is_kept = replaced.all(|volume| {
+    let mut volumes = restore.status.volumes.iter().filter(|volume| volume.had_data);
+    let is_kept = volumes.all(|volume| {
         let claim = subject.claims.get(&volume.claim);
         claim.is_none_or(|claim| claim.own_copies().any(|item| item.copy.name == volume.staged_as))
     });
-    is_kept && !restore.has_work() && check::find_undone(world, &undo, own).is_ok()
+    let is_accepted = check::find_undone(world, &undo, own).is_ok() && replaced::check(world, &undo).is_ok();
+    is_kept && is_accepted && !restore.has_work()
 }

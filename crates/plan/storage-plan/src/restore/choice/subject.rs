@@ -22,7 +22,7 @@ use crate::group::snapshot::versions;
 use crate::restore::Restore;
 
 /// The time within which the deletions of PVCs count as one event.
-pub(super) const DELETION_SPREAD: SignedDuration = SignedDuration::from_mins(2);
+pub(crate) const DELETION_SPREAD: SignedDuration = SignedDuration::from_mins(2);
 
 /// A consistency group with the copies of its PVCs.
 #[derive(Clone, Debug, Default)]

@@ -93,8 +93,8 @@ fn each_entry_names_the_data_that_remains() {
     assert_eq!(
         lines(&shop(&[]), &trash, None),
         [
-            "volume undelete pv: deleted 2d ago, and its data is in the trash for up to 28d; it has no backup, so \
-          run the command on node a"
+            "volume undelete pv: deleted 2d ago, and its data is in the trash for up to 28d; apply its manifest and \
+          restore it, or run this on node a"
         ]
     );
     add(&mut world, "PersistentVolumeClaim", ("shop", CLAIM), json!({}));
@@ -108,6 +108,26 @@ fn existing_workloads_and_temporary_volumes_are_not_listed() {
     assert_eq!(list(&world, &[trashed(ClaimRecord::default())], Some(49)), []);
     let ephemeral = trashed(ClaimRecord { ephemeral: true, ..ClaimRecord::default() });
     assert_eq!(list(&shop(&[]), &[ephemeral], None), []);
+}
+
+#[test]
+fn workload_that_has_started_again_with_an_empty_volume_is_listed_until_it_is_restored() {
+    let trash = [trashed(ClaimRecord::default())];
+    let mut world = shop(&["sts/db"]);
+    add_set(&mut world);
+    let bind = |world: &mut World, volume: &str| {
+        add(world, "PersistentVolumeClaim", ("shop", CLAIM), json!({"spec": {"volumeName": volume}}));
+    };
+    bind(&mut world, "pvc-of-an-earlier-claim");
+    assert_eq!(list(&world, &trash, Some(49)), []);
+    bind(&mut world, "pvc-data-db-0");
+    assert_eq!(
+        list(&world, &trash, Some(49))[0].arguments,
+        ["restore", "sts/db", "-n", "shop", "--from", "pv"]
+    );
+    let status = json!({"replaced": true, "volumes": [{"stagedAs": "pvc-data-db-0.replaced-9f"}]});
+    add(&mut world, "Restore", ("shop", "back"), json!({"status": status}));
+    assert_eq!(list(&world, &trash, Some(49)), []);
 }
 
 #[test]
