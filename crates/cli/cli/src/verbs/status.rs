@@ -63,7 +63,7 @@ impl Status {
                 return Err(Error::plain("status has no names to print: use -o json, yaml or jsonpath=…"));
             }
             None | Some(Format::Wide) => {
-                session.print_report(self.render(session, &found, &deleted, namespace))?
+                session.print_report(self.render(session, &found, &deleted, namespace))?;
             }
         }
         if is_broken { Err(Error::Exit(1)) } else { Ok(()) }

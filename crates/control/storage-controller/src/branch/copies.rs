@@ -29,7 +29,7 @@ impl Job<'_> {
             let Some(members) = Members::find(world, &first.namespace, &workload) else { continue };
             match choice::choose(&inventory.subject(&members).await, &request).chosen {
                 Ok(state) => {
-                    copies.extend(state.copies.keys().map(|claim| (claim.clone(), state.to_string())))
+                    copies.extend(state.copies.keys().map(|claim| (claim.clone(), state.to_string())));
                 }
                 Err(Refusal::Ambiguous { workload, .. }) => {
                     return Err(Error::Rejected(format!(

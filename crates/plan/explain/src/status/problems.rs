@@ -70,7 +70,7 @@ impl Problems {
         };
         match message {
             Some(message) => {
-                self.findings.push(finding(world, category_of(chain, workload), &subject, message))
+                self.findings.push(finding(world, category_of(chain, workload), &subject, message));
             }
             None => self.starting.extend(affected::owner(world, &subject)),
         }
