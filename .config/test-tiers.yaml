@@ -96,16 +96,12 @@ full:
   tests: ['e2e ']
 - step: advice and alerts
   tests: [e2e advice, e2e alerts, e2e check, e2e history, e2e logs]
-- step: clients and examples
-  tests:
-  - e2e browser
-  - e2e clients
-  - e2e examples
-  - e2e examples::faults::every_replicated_example
-  - e2e gitops
-  - e2e guides
-  - e2e operators
-  - e2e templates
+- step: the web UI
+  tests: [e2e browser]
+- step: clients and operators
+  tests: [e2e clients, e2e gitops, e2e operators]
+- step: guides and examples
+  tests: [e2e examples, e2e examples::faults::every_replicated_example, e2e guides, e2e templates]
 
 # Run those of the area that you change with `cargo xtask test --nightly FILTER`.
 nightly:
@@ -162,6 +158,7 @@ nightly:
 - e2e virtual_machine::cgroup_v2
 - e2e volumes::nfs::nfs_volumes
 - e2e walkthrough::works_with_kubectl
+- storage-simulator tests::year::full_size_ceiling
 
 # Estimates for `--shard`: the seconds that a nightly test adds to a run on two cores. The default is 30.
 seconds:
