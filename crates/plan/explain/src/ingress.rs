@@ -295,7 +295,7 @@ impl Explainer<'_> {
     }
 }
 
-fn backend_services(ingress: &Ingress) -> std::collections::BTreeSet<&str> {
+pub(crate) fn backend_services(ingress: &Ingress) -> std::collections::BTreeSet<&str> {
     let rules = ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten());
     let paths = rules.filter_map(|rule| rule.http.as_ref()).flat_map(|http| &http.paths);
     let default = ingress.spec.as_ref().and_then(|spec| spec.default_backend.as_ref());

@@ -154,7 +154,7 @@ impl Explainer<'_> {
     /// Adds the warnings about an object. If they show that its Ready pods do not serve, it is not called healthy.
     pub(crate) fn add_warnings(&self, kind: &str, ns: &str, name: &str, chain: &mut Chain) {
         let mut warnings = self.warnings_about(kind, ns, name, chain);
-        if ["StatefulSet", "Deployment", "DaemonSet"].contains(&kind)
+        if ["StatefulSet", "Deployment", "DaemonSet", "Ingress"].contains(&kind)
             && let Some(heading) = chain.causes.first_mut().filter(|heading| heading.is_healthy())
         {
             let outages = warnings.extract_if(.., |warning| {
@@ -182,8 +182,10 @@ impl Explainer<'_> {
                 || pods.any(|pod| self.includes_pod(kind, name, pod))
         };
         let pods = || world.pods.in_namespace(ns).filter(|pod| self.includes_pod(kind, name, pod));
+        let ingress = if kind == "Ingress" { world.ingresses.get(ns, name) } else { None };
         let is_behind = |service: &str| {
             world.services.get(ns, service).is_some_and(|service| pods().any(|pod| selects(service, pod)))
+                || ingress.is_some_and(|ingress| crate::ingress::backend_services(ingress).contains(service))
         };
         let concerns = |subject: &Subject| {
             ["", ns].contains(&subject.namespace.as_str())

@@ -48,6 +48,15 @@ fn listeners_and_throttling_are_observed() {
     expect(&stead, "why deploy/local", "deployment/local has Ready pods, but they may not work");
     expect(&stead, "why service/other", "which listens only on port 8080");
     expect_findings(&stead, "-n default", &["broken service/local", "broken service/other"]);
+    let backend = json!({"service": {"name": "other", "port": {"number": 80}}});
+    let ingress = json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": {"name": "web"},
+        "spec": {"defaultBackend": backend}});
+    stead.apply(&ingress.to_string());
+    let served = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.2"}]}}});
+    stead.run(&format!("patch ingress web --subresource=status --type=merge -p '{served}'"));
+    expect(&stead, "why ingress/web", "ingress/web has Ready pods, but they may not work");
+    expect(&stead, "why ingress/web", "which listens only on port 8080");
+    stead.run("delete ingress web");
     expect(&stead, "why deploy/busy", "it reaches its CPU limit of 10m");
 
     stead.run("delete service local");
