@@ -43,6 +43,7 @@ fn recovery_suspends_heartbeats_and_archives_until_it_is_confirmed() {
     stead.run(&offsite.backup_command("schedule", "--cron @yearly --keep-weekly 4"));
     assert_contains(&stead.run("backup schedule --keep-daily 7"), " 7 daily, 4 weekly");
     assert!(stead.run("backup schedule --keep-weekly 0").trim_end().ends_with(" 7 daily"));
+    assert_contains(&stead.run("backup schedule --bandwidth-limit 5Mi"), "up to 5Mi/s");
     stead.run("backup create");
 
     stead.down();

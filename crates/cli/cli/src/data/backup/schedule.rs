@@ -3,13 +3,14 @@
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use apimachinery::schedule::Schedule;
+use apimachinery::size::format_bytes;
 use http::Method;
 use jiff::Timestamp;
 use plan_core::objects::{name, namespace};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use storage_plan::backup::retention::Retention;
-use storage_plan::backup::{API_VERSION, BackupSchedule};
+use storage_plan::backup::{API_VERSION, BackupSchedule, bandwidth_limit};
 
 use super::flags::{BackupArgs, parse_cron, parse_time_zone};
 use super::registration::base_name;
@@ -149,15 +150,18 @@ fn describe(schedule: &BackupSchedule, preposition: &str) -> String {
     let cron =
         if spec.suspend { None } else { Schedule::parse(&spec.schedule, spec.time_zone.as_deref()).ok() };
     let next = cron.and_then(|cron| Some(cron.format_local(cron.next(Timestamp::now())?)));
+    let limit =
+        bandwidth_limit(schedule).map(|limit| format!("\n  bandwidth:   up to {}/s", format_bytes(limit)));
     format!(
         "backupschedule.stead.dev/{} {preposition} namespace {}\n  scope:       {}\n  schedule:    {}\n  \
-         next backup: {}\n  keeps:       {}",
+         next backup: {}\n  keeps:       {}{}",
         name(meta),
         namespace(meta),
         if spec.all_namespaces { "the whole cluster" } else { "this namespace" },
         spec.schedule,
         next.as_deref().unwrap_or("none; the schedule is suspended (--resume)"),
-        format_retention(&schedule.retention())
+        format_retention(&schedule.retention()),
+        limit.unwrap_or_default()
     )
 }
 
