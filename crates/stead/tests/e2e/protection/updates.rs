@@ -28,6 +28,10 @@ fn editor_undoes_a_crashed_update_with_its_data_and_configuration() {
         deploy(&stead, workload, "2");
         stead.run(&format!("{undo} --yes"));
         expect_log(&stead, workload, "1-1-1");
+        let replaced = stead
+            .field("restores --sort-by=.status.lastTransitionTime", ".items[-1].status.volumes[0].stagedAs");
+        let refusal = stead.expect_failure(&format!("restore {workload} --from {replaced} --yes"));
+        assert_contains(&refusal, "has changed the version");
         stead.run(&format!("--as=ann restore {workload} --undo --yes"));
         expect_log(&stead, workload, "1-1-1 2-2-2");
         stead.run(&format!("rollout status {workload}"));
