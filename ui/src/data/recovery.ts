@@ -51,6 +51,12 @@ export interface Deleted {
   arguments: string[];
 }
 
+export interface DeletedList {
+  items: Deleted[];
+  /** The reasons for which it may be incomplete. */
+  warnings: string[];
+}
+
 export function listArguments(namespace: string, workload: string): string[] {
   return ["restore", workload, "--list", "-n", namespace];
 }
@@ -59,9 +65,9 @@ export async function fetchRestorePoints(namespace: string, workload: string): P
   return JSON.parse((await run([...listArguments(namespace, workload), "-o", "json"])).stdout) as RestorePoints;
 }
 
-export async function fetchDeleted(namespace: string | undefined): Promise<Deleted[]> {
+export async function fetchDeleted(namespace: string | undefined): Promise<DeletedList> {
   const scope = namespace === undefined ? "" : `/namespaces/${encodeURIComponent(namespace)}`;
-  return (await requestJson<{ items: Deleted[] }>(`${STEAD_API}${scope}/volumecopies?deleted=true`)).items;
+  return requestJson<DeletedList>(`${STEAD_API}${scope}/volumecopies?deleted=true`);
 }
 
 /** Returns the names of the repositories that a namespace may use. */

@@ -4,6 +4,7 @@ import type { VNode } from "preact";
 
 import { fetchPermissions } from "../data/permissions.ts";
 import { fetchDeleted, type Deleted } from "../data/recovery.ts";
+import { isPermanent, messageOf } from "../data/server.ts";
 import type { LiveState } from "../live-state.ts";
 import type { Action } from "../model/actions.ts";
 import { restoreDeleted } from "../model/data-actions.ts";
@@ -12,7 +13,7 @@ import type { Workload } from "../model/workload.ts";
 import { formatRoute } from "../route.ts";
 import { Command } from "./common.tsx";
 import { useDebounced, usePoll } from "./hooks.ts";
-import { Section, Table } from "./section.tsx";
+import { Section, Table, Warnings } from "./section.tsx";
 
 /** A volume reaches the trash a moment after its workload has gone, which no watch reports. */
 const POLL_INTERVAL = 10_000;
@@ -29,11 +30,15 @@ interface Props {
 
 export function DeletedWorkloads({ state, namespace, workloads, onAction }: Props): VNode | null {
   const key = useDebounced([namespace, ...workloads.map(({ uid }) => uid)].join());
-  const { value = [] } = usePoll(key, POLL_INTERVAL, async () => (state.session.isStead ? fetchDeleted(namespace) : []));
-  if (value.length === 0) return null;
+  const { value, error } = usePoll(key, POLL_INTERVAL, async () => (state.session.isStead ? fetchDeleted(namespace) : undefined));
+  const items = value?.items ?? [];
+  const hasFailed = error !== undefined && !isPermanent(error);
+  const warnings = hasFailed ? [`cannot list the deleted workloads: ${messageOf(error)}`] : value?.warnings ?? [];
+  if (items.length + warnings.length === 0) return null;
   return (
-    <Section title="Deleted workloads" note={String(value.length)}>
-      <Table class="stacked copies" items={value} keyOf={(each) => `${each.namespace}/${each.workload}`} limit={INITIAL_ROWS}
+    <Section title="Deleted workloads" note={String(items.length)}>
+      <Warnings texts={warnings} />
+      <Table class="stacked copies" items={items} keyOf={(each) => `${each.namespace}/${each.workload}`} limit={INITIAL_ROWS}
         columns={{
           Name: ({ namespace: own, workload }) => (workload.startsWith("ns/") ? workload
             : <a href={formatRoute({ namespace: own, workload })}>{namespace === undefined && `${own}/`}{workload}</a>),

@@ -13,8 +13,7 @@ import { clock, commandLine, listed, localTimes } from "../model/text.ts";
 import type { Page } from "../page.ts";
 import { Age, Command, withCode } from "./common.tsx";
 import { usePoll } from "./hooks.ts";
-import { Choice, Section, Table } from "./section.tsx";
-import { StatusIcon } from "./status.tsx";
+import { Choice, Section, Table, Warnings } from "./section.tsx";
 import { TimeAxis } from "./time-axis.tsx";
 import type { Recovery } from "./use-recovery.ts";
 
@@ -42,9 +41,7 @@ export function RecoveryView(props: Props): VNode | null {
   const warnings = error ? [messageOf(error).replace(/^error: /, "")] : points?.warnings ?? [];
   return (
     <Section title="Recovery" note={points && `of ${points.workload}`} tools={<Buttons {...props} />}>
-      {warnings.map((text) => (
-        <p key={text} class="placeholder" role="alert"><StatusIcon state="warning" /><span>{withCode(text)}</span></p>
-      ))}
+      <Warnings texts={warnings} />
       {points ? <TimeLine {...props} points={points} />
         : !error && <p class="placeholder">Reading the nodes and repositories…</p>}
       <div class="padded"><Command line={`${page.program} ${commandLine(listArguments(page.namespace, argument))}`} /></div>

@@ -3,6 +3,9 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useState } from "preact/hooks";
 
+import { withCode } from "./common.tsx";
+import { StatusIcon } from "./status.tsx";
+
 interface SectionProps {
   title: string;
   note?: string;
@@ -78,5 +81,16 @@ export function Choice({ label, options, value, onChange }: ChoiceProps): VNode 
         <button key={option} type="button" aria-pressed={option === value} onClick={() => onChange(option)}>{text}</button>
       ))}
     </div>
+  );
+}
+
+/** The reasons for which a section may be incomplete. */
+export function Warnings({ texts }: { texts: string[] }): VNode {
+  return (
+    <>
+      {texts.map((text) => (
+        <p key={text} class="placeholder" role="alert"><StatusIcon state="warning" /><span>{withCode(text)}</span></p>
+      ))}
+    </>
   );
 }

@@ -11,7 +11,7 @@ use plan_core::nodes::{is_ready, workload_nodes};
 use plan_core::objects::{name, uid};
 use plan_core::{Key, World};
 use storage_plan::restore::choice::points::RestorePoints;
-use storage_plan::restore::deleted::{Deleted, Search};
+use storage_plan::restore::deleted::{DeletedList, Search};
 
 use crate::Context;
 use crate::copies::{Inventory, Scope, TIMEOUT, in_repository, on_node, read};
@@ -38,13 +38,17 @@ impl Context {
     }
 
     /// Lists the deleted workloads of a namespace, or of all. Without any, it reads no repository.
-    pub async fn deleted_workloads(self: &Arc<Self>, ns: Option<&str>, is_admin: bool) -> Vec<Deleted> {
+    pub async fn deleted_workloads(self: &Arc<Self>, ns: Option<&str>, is_admin: bool) -> DeletedList {
         let world = self.informers.snapshot();
         let mut search = Search::new(&world, ns, is_admin, self.now());
         let nodes = workload_nodes(&world).filter(|node| is_ready(node)).map(|node| name(&node.metadata));
+        let mut unreadable = Vec::new();
         let reads = nodes.map(|node| read(node.to_owned(), STATUS_TIMEOUT, on_node(self, node, "", "")));
         for (node, copies) in join_all(reads).await {
-            copies.iter().flatten().for_each(|copy| search.add_trashed(&node, copy));
+            match copies {
+                Some(copies) => copies.iter().for_each(|copy| search.add_trashed(&node, copy)),
+                None => unreadable.push(format!("node/{node}")),
+            }
         }
         let former = search.former();
         let mut backups = BTreeMap::new();
@@ -53,14 +57,26 @@ impl Context {
                 repository.status.reason.is_empty()
                     && (is_admin || ns.is_some_and(|ns| repository.allows(ns)))
             });
-            let listings = readable.map(|repository| self.last_backups(&world, name(&repository.metadata)));
-            let listings = join_all(listings.map(|one| tokio::time::timeout(STATUS_TIMEOUT, one))).await;
-            for (key, time) in listings.iter().flatten().flatten().flat_map(|listing| listing.iter()) {
-                let last = backups.entry(key.clone()).or_insert(*time);
-                *last = (*last).max(*time);
+            let reads = readable.map(async |repository| {
+                let repository = name(&repository.metadata);
+                let listing = tokio::time::timeout(STATUS_TIMEOUT, self.last_backups(&world, repository));
+                (repository, listing.await.ok().flatten())
+            });
+            for (repository, listing) in join_all(reads).await {
+                let Some(listing) = listing else {
+                    unreadable.push(format!("backuprepository/{repository}"));
+                    continue;
+                };
+                for (key, time) in listing.iter() {
+                    let last = backups.entry(key.clone()).or_insert(*time);
+                    *last = (*last).max(*time);
+                }
             }
         }
-        search.describe(former, &backups)
+        let warnings = unreadable.iter().map(|location| {
+            format!("the list of deleted workloads may be incomplete, because {location} has not responded")
+        });
+        DeletedList { items: search.describe(former, &backups), warnings: warnings.collect() }
     }
 
     /// Reads a repository at most once after each backup or prune. A slow read continues for the next request.

@@ -4,7 +4,6 @@ use std::sync::Weak;
 
 use apimachinery::status::Status;
 use apiserver::history::{HistoryQuery, HistorySource};
-use serde_json::json;
 
 /// The reference is weak, because the controller's clients refer to the API server.
 pub(super) struct VolumeCopies(pub(super) Weak<storage_controller::Context>);
@@ -18,8 +17,7 @@ impl HistorySource for VolumeCopies {
         let is_admin = query.namespace_uid.is_none();
         let body = match (namespace, query.options.get("workload")) {
             _ if query.options.contains_key("deleted") => {
-                let items = runtime.block_on(controller.deleted_workloads(namespace, is_admin));
-                serde_json::to_vec(&json!({"items": items}))
+                serde_json::to_vec(&runtime.block_on(controller.deleted_workloads(namespace, is_admin)))
             }
             (Some(namespace), Some(workload)) => {
                 let points = runtime.block_on(controller.restore_points(namespace, workload, is_admin));

@@ -29,6 +29,16 @@ use crate::space::trash::RETENTION;
 /// The start of an argument that names a PVC.
 const CLAIM_PREFIX: &str = "pvc/";
 
+/// The response to a request for the deleted workloads.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeletedList {
+    /// The entries, latest first.
+    pub items: Vec<Deleted>,
+    /// The reasons for which entries may be missing.
+    pub warnings: Vec<String>,
+}
+
 /// A deleted workload, PVC or namespace.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]

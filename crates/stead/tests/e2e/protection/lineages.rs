@@ -1,10 +1,11 @@
 //! `stead restore` on workloads whose PVCs have had several volumes.
 
+use nix::unistd::Pid;
 use serde_json::json;
 
 use super::{add_editor, assert_contains, deploy, expect_log, manifest, output_of};
 use crate::backups::OffsiteStorage;
-use crate::harness::{Hosts, Stead, kill_daemon_and_pods, until};
+use crate::harness::{Hosts, Stead, Suspended, kill_daemon_and_pods, until};
 
 fn wait_for_trash(stead: &Stead, claim: &str, volume: &str) {
     until("the volume is in the trash", || {
@@ -67,6 +68,14 @@ fn restore_returns_the_whole_set_and_leaves_other_lineages_to_the_user() {
     assert_contains(&refusal, &command);
     assert_contains(&refusal, "--from empty");
     assert_contains(&output_of(&stead, "volume rollback deploy/app --dry-run"), &command);
+    stead.run("create namespace copy");
+    let refusal = stead.expect_failure("restore app --to-namespace copy --yes");
+    assert_contains(
+        &refusal,
+        &format!("stead restore deploy/app -n default --to-namespace copy --from {former}"),
+    );
+    let refusal = stead.expect_failure("branch create default-old --from deploy/app --at 0s --dry-run");
+    assert_contains(&refusal, "had data that a restore or a deletion has since replaced");
     stead.run(&format!("--as=ann restore app --from {former} --yes"));
     expect_log(&stead, "deploy/app", "former 1-1-1");
     let output = output_of(&stead, "restore app --dry-run");
@@ -121,6 +130,11 @@ fn nightly_backup_replaces_the_volume_of_a_lost_node() {
     let backup = last_backup(&a);
     wait_for_the_next_second();
     a.run("volume snapshot sts/db --name lost");
+
+    let suspended = Suspended::new(Pid::from_raw(b.pid().cast_signed()));
+    let warnings = String::from_utf8(a.try_run("status").stderr).expect("text");
+    assert_contains(&warnings, "deleted workloads may be incomplete, because node/b has not responded");
+    drop(suspended);
 
     hosts[1].set_link_up(false);
     kill_daemon_and_pods(&mut b);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use storage_plan::backup::API_VERSION;
-use storage_plan::restore::deleted::Deleted;
+use storage_plan::restore::deleted::{Deleted, DeletedList};
 
 use crate::api::Url;
 use crate::session::Session;
@@ -19,11 +19,21 @@ pub(crate) async fn fetch(session: &Session, namespace: Option<&str>) -> Vec<Del
     let scope = namespace.map(|namespace| format!("/namespaces/{namespace}")).unwrap_or_default();
     let url = Url::new(format!("/apis/{API_VERSION}{scope}/volumecopies")).with("deleted", "true");
     let api = session.api.quiet();
-    let Ok(response) = tokio::time::timeout(TIMEOUT, api.get(&url)).await else {
-        writeln!(session.err, "warning: the server has not listed the deleted workloads in time");
-        return Vec::new();
+    let warn = |cause: &str| writeln!(session.err, "warning: {cause}");
+    let list = match tokio::time::timeout(TIMEOUT, api.get(&url)).await {
+        Ok(Ok(list)) => DeletedList::deserialize(&list).unwrap_or_default(),
+        Ok(Err(error)) if error.is_permanent() => DeletedList::default(),
+        Ok(Err(error)) => {
+            warn(&format!("cannot list the deleted workloads: {error}"));
+            DeletedList::default()
+        }
+        Err(_) => {
+            warn("the server has not listed the deleted workloads in time");
+            DeletedList::default()
+        }
     };
-    response.ok().and_then(|list| Vec::deserialize(&list["items"]).ok()).unwrap_or_default()
+    list.warnings.iter().for_each(|warning| warn(warning));
+    list.items
 }
 
 /// Formats the latest entries, or all, each with its command.
