@@ -18,6 +18,7 @@ pub(crate) fn sentence(wait: &RestoreWait, blocker: &str) -> Sentence {
         }
         RestoreWait::ClaimUnbound => format!("is waiting for pvc/{blocker} to get a volume"),
         RestoreWait::ClaimMoving => format!("is waiting for volumemove/{blocker} to finish"),
+        RestoreWait::NodeNotReady => format!("is waiting for node {blocker}, which has the restored data"),
         RestoreWait::PodTerminating => format!("is waiting for pod/{blocker} to terminate"),
         RestoreWait::SetNotReady => {
             format!("is waiting for its copy of statefulset/{blocker} to become Ready")

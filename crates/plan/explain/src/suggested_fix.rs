@@ -42,7 +42,14 @@ pub(crate) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
             crate::backup::create_backup(repository, (!all_namespaces).then_some(namespace.as_str()))
         }
         SuggestedFix::TestReceiver => test_receiver(name, namespace),
-        SuggestedFix::RepeatRestore => delete_restore(name, &flag),
+        SuggestedFix::CancelRestore => delete_restore(
+            "start that node; if it will not return, cancel the restore and repeat it",
+            name,
+            &flag,
+        ),
+        SuggestedFix::RepeatRestore => {
+            delete_restore("fix the cause and restore again; to dismiss this failure", name, &flag)
+        }
         SuggestedFix::CancelMove => delete_move(waiting, "resolve the cause, or cancel the move"),
         SuggestedFix::RepeatMove => {
             delete_move(waiting, "fix the cause and try again; to dismiss this failure")
@@ -145,8 +152,7 @@ fn delete_move(waiting: &Waiting, text: &str) -> Fix {
     Fix::run(Remedy::DeleteMove, text, format!("stead delete volumemove {name}{}", namespace_flag(namespace)))
 }
 
-fn delete_restore(name: &str, flag: &str) -> Fix {
-    let text = "fix the cause and restore again; to dismiss this failure";
+fn delete_restore(text: &str, name: &str, flag: &str) -> Fix {
     Fix::run(Remedy::DeleteRestore, text, format!("stead delete restores.stead.dev {name}{flag}"))
 }
 

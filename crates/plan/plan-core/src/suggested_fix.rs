@@ -32,6 +32,8 @@ pub enum SuggestedFix {
     },
     /// Repair the AlertReceiver, and send a test message.
     TestReceiver,
+    /// Delete the Restore that is not making progress.
+    CancelRestore,
     /// Repeat the failed Restore, and delete it.
     RepeatRestore,
     /// Delete the VolumeMove that is not making progress.

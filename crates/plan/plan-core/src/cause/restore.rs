@@ -23,6 +23,8 @@ pub enum RestoreWait {
     ClaimUnbound,
     /// A move is switching a PVC to another copy.
     ClaimMoving,
+    /// The node that has the staged data is not Ready.
+    NodeNotReady,
     /// A pod still uses a PVC.
     PodTerminating,
     /// A StatefulSet of a rehearsal is not Ready.

@@ -37,10 +37,12 @@ mod tests;
 
 pub use apimachinery::names::parse_selection;
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Node;
 pub use plan_core::cause::RestoreWait;
 use plan_core::cause::WaitCause;
 pub use plan_core::holds::held_by;
 use plan_core::identity::object_ref;
+use plan_core::nodes::is_ready;
 use plan_core::objects::{controller_of, delete, is_terminating, namespace};
 use plan_core::{Key, KindName, Object, Plan, Planner, SuggestedFix, Waiting, World};
 pub use stead_api::restore::*;
@@ -116,19 +118,16 @@ impl Planner for RestorePlanner {
             let waiter = object_ref(restore);
             let (blocker, wait) = match next_step(world, restore) {
                 Step::Wait(blocker, wait) if !world.is_hidden("PersistentVolume") => (blocker, wait),
+                Step::Stage | Step::Replace if let Some(node) = unready_node(world, restore) => {
+                    (object_ref(node), RestoreWait::NodeNotReady)
+                }
                 _ if message.is_empty() => (waiter.clone(), RestoreWait::Running { phase, progress }),
                 _ => (waiter.clone(), RestoreWait::Retrying { phase, error: message }),
             };
             let since = restore.status.last_transition_time.as_ref().map(|time| time.0);
+            let fix = (wait == RestoreWait::NodeNotReady).then_some(SuggestedFix::CancelRestore);
             let cause = WaitCause::Restore(wait);
-            plan.waiting_on.push(Waiting {
-                waiter,
-                blocker,
-                reason: reasons::RESTORING,
-                cause,
-                since,
-                fix: None,
-            });
+            plan.waiting_on.push(Waiting { waiter, blocker, reason: reasons::RESTORING, cause, since, fix });
         }
         plan
     }
@@ -145,6 +144,12 @@ impl Planner for RestorePlanner {
             }
         })
     }
+}
+
+/// Returns a node that is not Ready, and on which the restore stages data.
+fn unready_node<'w>(world: &'w World, restore: &Restore) -> Option<&'w Node> {
+    let nodes = restore.status.volumes.iter().filter_map(|volume| world.nodes.get("", &volume.node));
+    nodes.map(|node| &**node).find(|node| !is_ready(node))
 }
 
 /// Returns whether a later attempt at the same restore exists.

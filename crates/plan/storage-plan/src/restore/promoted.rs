@@ -11,21 +11,25 @@ use super::{Restore, RestorePhase, held_by, release_claim};
 use crate::placement::home;
 use crate::volume_move::Unit;
 
-/// Returns an error message if a volume has left the node that has its staged data.
+/// Returns an error message if the node that has a volume's staged data is removed, or the volume has left it.
 pub(super) fn left_staged_data(world: &World, restore: &Restore, namespace: &str) -> Option<String> {
     if restore.status.phase < RestorePhase::Stopping {
         return None;
     }
     restore.status.volumes.iter().find_map(|restored| {
         let volume = volume_of(world, world.claims.get(namespace, &restored.claim)?)?;
-        let node = home(world, volume);
-        (is_provisioned_by_stead(volume) && !restored.node.is_empty() && restored.node != node).then(|| {
-            format!(
-                "pvc/{} continues on node {node} with its data from before the restore, which was staged on node {}: \
-                 repeat the restore",
-                restored.claim, restored.node
-            )
-        })
+        let (claim, staged_on, node) = (&restored.claim, &restored.node, home(world, volume));
+        if staged_on.is_empty() || !is_provisioned_by_stead(volume) {
+            return None;
+        }
+        if staged_on != node {
+            return Some(format!(
+                "pvc/{claim} continues on node {node} with its data from before the restore, which was staged on node \
+                 {staged_on}: repeat the restore"
+            ));
+        }
+        let is_removed = world.nodes.get("", node).is_none() && !world.is_hidden("Node");
+        is_removed.then(|| format!("node {node} was removed during the restore of pvc/{claim}: repeat the restore"))
     })
 }
 

@@ -54,6 +54,18 @@ fn data_is_replaced_only_in_held_and_unused_claims() {
 }
 
 #[test]
+fn restore_fails_once_the_node_with_its_staged_data_is_removed() {
+    let mut cluster = crate::volume_move::tests::Cluster::new(&["data"]);
+    cluster.put("PersistentVolumeClaim", "data", json!({"metadata": {"annotations": {HOLD: "ns/r"}}}));
+    let mut restore: Restore = serde_json::from_value(restore("r", "Replacing", true)).unwrap();
+    restore.status.volumes[0].node = "a".into();
+    assert_eq!(next_step(&cluster.world(), &restore), Step::Replace);
+    cluster.remove("Node", "a");
+    let message = "node a was removed during the restore of pvc/data: repeat the restore";
+    assert_eq!(next_step(&cluster.world(), &restore), Step::Fail(message.into()));
+}
+
+#[test]
 fn a_terminating_namespace_is_refused() {
     let mut world = World::default();
     let namespace = json!({"metadata": {"name": "ns", "deletionTimestamp": "2026-01-01T00:00:00Z"}});

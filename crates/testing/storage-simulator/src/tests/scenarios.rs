@@ -209,3 +209,10 @@ fn recovery_of_node_that_is_lost_again_names_a_way_out() {
 fn move_loses_no_write_of_a_pod_that_bypasses_the_scheduler() {
     check_completes(1, &[Deploy(Queue, "b"), BypassScheduler(Queue), Move(Queue, "c")]);
 }
+
+#[test]
+fn restore_names_the_node_that_is_lost_before_the_exchange() {
+    let staged = [Deploy(Queue, "b"), BackUp, Settle, DelaySandboxes("b", 20), Restore(Queue), Write(4)];
+    let report = check(&[&staged[..], &[Lose("b"), Write(60)]].concat());
+    assert!(report.lines.iter().any(|line| line.contains("is waiting for node b")), "\n{report}");
+}
