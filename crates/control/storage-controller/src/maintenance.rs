@@ -48,7 +48,7 @@ impl Execute for BackupMaintenance {
         }
         let result = match &self.spec.recover {
             Some(spec) => recover::run(cx, self, spec, cancel).await?,
-            None if self.spec.compare.is_some() => compare::run(cx).await,
+            None if self.spec.compare.is_some() => compare::run(cx, self).await,
             None => attempt_until_restore(cx, self, cancel).await.map_err(|error| match error.reason() {
                 // The cluster's own operations take turns for as long as they need.
                 Reason::Locked if restic_repo::Lock::is_any_held() => {

@@ -5,6 +5,7 @@
 //! All steps but those of [`Survivor`] need only the API, so the storage simulator runs the same sequence.
 
 mod backups;
+mod missed_moves;
 mod survivor;
 
 use std::collections::BTreeSet;
@@ -140,13 +141,15 @@ impl Takeover {
             self.check(survivor).await?;
         }
         self.hold_claims(survivor, method == Method::Reset).await?;
-        let session = session(survivor, &survivor.client().await?, "default");
+        let before = load(survivor).await?;
+        let session = session(survivor, &before.client, "default");
         try_join_all(self.nodes.iter().map(|node| cli::declare_off(&session, node))).await?;
         // After a reset, every decision waits for the nodes' reports anyway.
         if method == Method::KeepState {
             self.wait_for_found_copies(survivor).await?;
         }
         self.promote(survivor).await?;
+        missed_moves::follow(survivor, &before.world).await?;
         outln!(
             "the takeover from {lost} is complete; a lost node rejoins when it starts and reaches this server"
         );
@@ -274,6 +277,7 @@ impl Takeover {
 
     /// Promotes all copies at once, because one pod may need another to become Ready.
     async fn promote(&self, survivor: &dyn Survivor) -> Result<()> {
+        missed_moves::wait_for_owners(survivor).await?;
         self.wait_for_survey(survivor).await?;
         self.compare_backups(survivor).await?;
         let view = load(survivor).await?;

@@ -10,6 +10,7 @@ use node_plan::node_pressure::reasons::EVICTED;
 use node_plan::pod_actions::reasons as resizing;
 use node_plan::service_proxy::reasons::PORT_TAKEN;
 use plan_core::cause::{SchedulingWait, WaitCause};
+use plan_core::holds::held_by;
 use plan_core::objects::{annotation, controller_of, is_terminating, namespace};
 use plan_core::pods::{
     DISRUPTION_TARGET, RESIZE_IN_PROGRESS, RESIZE_PENDING, claim_names, condition, container_statuses,
@@ -136,7 +137,7 @@ impl Explainer<'_> {
             return None;
         }
         self.unconfirmed_restore(pod, name)
-            .or_else(|| self.unbound_claims(pod, namespace, name))
+            .or_else(|| self.unusable_claims(pod, namespace, name))
             .or_else(|| self.unavailable_disk(pod))
             .or_else(|| self.stopped_for_volume(pod))
             .or_else(|| self.unattached_volumes(pod))
@@ -394,17 +395,21 @@ impl Explainer<'_> {
             .on_node(self.world, plan_core::pods::node_name(pod))
     }
 
-    fn unbound_claims(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {
-        let unbound: Vec<String> = claim_names(pod)
-            .filter(|claim| !self.world.claims.get(namespace, claim).is_some_and(|claim| is_bound(claim)))
-            .map(Cow::into_owned)
-            .collect();
-        if unbound.is_empty() {
+    /// Explains the PVCs that are not bound, and those that are held from a pod which has not mounted them.
+    fn unusable_claims(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {
+        let has_mounted = container_statuses(pod).any(container::has_run);
+        let is_usable = |claim: &str| {
+            let claim = self.world.claims.get(namespace, claim);
+            claim.is_some_and(|claim| is_bound(claim) && (has_mounted || held_by(claim).is_none()))
+        };
+        let unusable: Vec<String> =
+            claim_names(pod).filter(|claim| !is_usable(claim)).map(Cow::into_owned).collect();
+        if unusable.is_empty() {
             return None;
         }
         let cause = Cause::new(format!("pod/{name} is waiting for its volumes"));
         Some(cause.because(
-            unbound.iter().map(|claim| self.explain_object("PersistentVolumeClaim", namespace, claim)),
+            unusable.iter().map(|claim| self.explain_object("PersistentVolumeClaim", namespace, claim)),
         ))
     }
 

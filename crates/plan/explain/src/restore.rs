@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use plan_core::Key;
 use plan_core::cause::Sentence::{self, Predicate};
 use plan_core::objects::{name, namespace};
-use storage_plan::backup::missed;
+use storage_plan::backup::missed::{self, BackupRef, Verdict};
 use storage_plan::restore::{HOLD, RestorePhase, RestoreWait};
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
@@ -35,13 +35,7 @@ impl Explainer<'_> {
     pub(crate) fn held_claim(&mut self, claim: &PersistentVolumeClaim, holder: &Key) -> Cause {
         let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
         if missed::is_held(claim) {
-            let text =
-                format!("pvc/{claim_name} is held by a takeover, because a backup may have newer data");
-            return Cause::new(text).fix(Fix::run(
-                Remedy::UseUnrestoredClaim,
-                "run `stead takeover` again unless it is still running, or let pods use the PVC although it may be outdated",
-                format!("stead annotate pvc {claim_name}{} {HOLD}-", namespace_flag(ns)),
-            ));
+            return held_by_takeover(claim);
         }
         let phase =
             self.world.restores.get(&holder.namespace, &holder.name).map(|restore| restore.status.phase);
@@ -70,4 +64,24 @@ impl Explainer<'_> {
             format!("stead annotate pvc {claim_name}{} {HOLD}-", namespace_flag(ns)),
         ))
     }
+}
+
+fn held_by_takeover(claim: &PersistentVolumeClaim) -> Cause {
+    let (flag, claim_name) = (namespace_flag(namespace(&claim.metadata)), name(&claim.metadata));
+    let restore = match missed::verdict(claim) {
+        Some(Verdict::Newer { backup: BackupRef { repository, id, .. }, .. }) => {
+            format!(
+                ", restore it with `stead backup restore {repository} {id}{flag} --only pvc/{claim_name}`"
+            )
+        }
+        _ => String::new(),
+    };
+    Cause::new(format!("pvc/{claim_name} is held by a takeover, because a backup may have newer data")).fix(Fix::run(
+        Remedy::UseUnrestoredClaim,
+        format!(
+            "run `stead takeover` again unless it is still running{restore}, or let pods use the PVC although it may \
+             be outdated"
+        ),
+        format!("stead annotate pvc {claim_name}{flag} {HOLD}-"),
+    ))
 }

@@ -47,5 +47,6 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &backup::record::RecordPlanner,
     &backup::HostPathPlanner,
     &backup::maintenance::MaintenancePlanner,
+    &backup::missed::ComparisonPlanner,
     &backup::ceiling::CeilingPlanner,
 ];

@@ -240,6 +240,8 @@ pub(crate) enum Event {
     TakeOverFromSavedState,
     /// Like `TakeOver`, but the user kills the first command once an object has this text, and waits.
     InterruptTakeOver(&'static str),
+    /// The same, but the user does not run it again.
+    AbandonTakeOver(&'static str),
     /// Has another node than the first server mount the repository.
     KeepBackupsOn(NodeOrSet),
     /// Boots a destroyed machine with an empty disk.

@@ -12,11 +12,11 @@ use plan_core::objects::{name, namespace};
 use plan_core::{Plan, World};
 use restic_repo::Repository;
 use storage_plan::backup::ancestry::Ancestry;
-use storage_plan::backup::maintenance::BackupMaintenanceStatus;
-use storage_plan::backup::missed::{self, BackupRef, State};
+use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus};
+use storage_plan::backup::missed::{self, BackupRef, State, Verdict};
 use storage_plan::backup::{Phase, SYSTEM_NAMESPACE};
 use storage_plan::copies::{Role, StoredCopy};
-use storage_plan::placement::home;
+use storage_plan::placement::{Location, home};
 use storage_plan::standby;
 use storage_plan::volume_move::Unit;
 use tokio::time::timeout;
@@ -35,13 +35,17 @@ struct Subject {
     namespace: String,
     /// The names of the PVs, by those of their PVCs.
     volumes: BTreeMap<String, String>,
-    /// The nodes whose copies would be served.
+    /// The nodes whose copies may be served. The comparison fails if one that is Ready does not respond.
     serving: BTreeSet<String>,
+    /// The result of an earlier comparison.
+    verdict: Option<Verdict>,
+    /// The node on which the pod would mount all volumes, if that is certain.
+    home: Option<String>,
 }
 
 /// Returns the final status. A failure is not retried, because a user is waiting.
-pub(super) async fn run(cx: &Context) -> BackupMaintenanceStatus {
-    match compare(cx).await {
+pub(super) async fn run(cx: &Context, run: &BackupMaintenance) -> BackupMaintenanceStatus {
+    match compare(cx, missed::needs_all_nodes(run)).await {
         Ok(()) => completed("compared the held PVCs with their backups".to_owned()),
         Err(error) => BackupMaintenanceStatus {
             phase: Phase::Failed,
@@ -52,17 +56,17 @@ pub(super) async fn run(cx: &Context) -> BackupMaintenanceStatus {
     }
 }
 
-async fn compare(cx: &Context) -> Result<()> {
-    let subjects = Arc::new(subjects(&cx.informers.world()));
+async fn compare(cx: &Context, needs_all_nodes: bool) -> Result<()> {
+    let subjects = Arc::new(subjects(&cx.informers.world(), needs_all_nodes));
     let repositories = cx.readable_repositories(SYSTEM_NAMESPACE, true);
     let reads: Vec<_> =
         repositories.iter().map(|name| in_repository(cx, name, Arc::clone(&subjects))).collect();
     let found = try_join_all(reads).await?;
     for (index, subject) in subjects.iter().enumerate() {
         let backups: Vec<_> = found.iter().filter_map(|all| all[index].clone()).collect();
-        let copies = if backups.is_empty() { Ok(Vec::new()) } else { on_nodes(cx, subject).await };
-        let verdict = match copies {
-            Ok(copies) => missed::decide(&copies, &backups),
+        let verdict = match decide(cx, subject, &backups).await {
+            Ok(verdict) if verdict.is_some() && verdict == subject.verdict => continue,
+            Ok(verdict) => verdict,
             // These PVCs stay held, and must not hold up the others.
             Err(error) => {
                 tracing::warn!(subject.namespace, ?subject.volumes, "cannot compare with the backups: {error}");
@@ -83,11 +87,29 @@ async fn compare(cx: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Returns the held PVCs that have no verdict. One that stead did not provision has no copies, and is released.
-fn subjects(world: &World) -> Vec<Subject> {
+/// Returns the verdict on a subject. An earlier one is never decided again, because a copy may have been promoted since.
+async fn decide(cx: &Context, subject: &Subject, backups: &[(BackupRef, State)]) -> Result<Option<Verdict>> {
+    match (&subject.verdict, &subject.home) {
+        (None, _) if backups.is_empty() => Ok(None),
+        (None, _) => Ok(missed::decide(&on_nodes(cx, subject).await?, backups)),
+        (Some(verdict), Some(home)) => {
+            let mounted = state_of(&read_node(cx, home, subject).await?, Role::Live);
+            Ok((!verdict.is_obsolete(&mounted, backups)).then(|| verdict.clone()))
+        }
+        (Some(verdict), None) => Ok(Some(verdict.clone())),
+    }
+}
+
+/// Returns the held PVCs. One that stead did not provision has no copies, and is released.
+fn subjects(world: &World, needs_all_nodes: bool) -> Vec<Subject> {
+    let required = workload_nodes(world).filter(|_| needs_all_nodes);
+    let required: BTreeSet<String> = required.map(|node| name(&node.metadata).to_owned()).collect();
     let mut subjects: Vec<Subject> = Vec::new();
-    for claim in world.claims.iter().filter(|claim| missed::is_uncompared(claim)) {
-        let ns = namespace(&claim.metadata);
+    let mut held = Vec::from_iter(world.claims.iter().filter(|claim| missed::is_held(claim)));
+    // If only some PVCs of a pod have a verdict, all are compared.
+    held.sort_by_key(|claim| !missed::is_uncompared(claim));
+    for claim in held {
+        let (ns, verdict) = (namespace(&claim.metadata), missed::verdict(claim));
         let claim = name(&claim.metadata);
         if subjects.iter().any(|other| other.namespace == ns && other.volumes.contains_key(claim)) {
             continue;
@@ -95,9 +117,18 @@ fn subjects(world: &World) -> Vec<Subject> {
         let mut subject = Subject {
             namespace: ns.to_owned(),
             volumes: BTreeMap::from([(claim.to_owned(), String::new())]),
-            serving: BTreeSet::new(),
+            serving: required.clone(),
+            verdict,
+            home: None,
         };
         let unit = Unit::for_failover(world, ns, claim);
+        let volumes = || unit.volumes.values().map(|(_, volume)| *volume);
+        let is_certain = |node: &&str| {
+            !is_lost(world, node)
+                && volumes().all(|volume| home(world, volume) == *node && Location::of(volume).is_confirmed())
+        };
+        subject.home =
+            volumes().next().map(|volume| home(world, volume)).filter(is_certain).map(str::to_owned);
         for (member, (_, volume)) in unit.volumes.iter().filter(|_| unit.volumes.contains_key(claim)) {
             subject.volumes.insert((*member).to_owned(), name(&volume.metadata).to_owned());
             let nodes = standby::node_of(world, volume).into_iter().chain([home(world, volume)]);
@@ -126,17 +157,19 @@ async fn on_nodes(cx: &Context, subject: &Subject) -> Result<Vec<State>> {
             Err(_) if !subject.serving.contains(node) => continue,
             copies => copies.context(format!("cannot list the copies on node {node}"))?,
         };
-        for role in [Role::Live, Role::Standby] {
-            let own = copies.iter().filter(|copy| copy.role == role);
-            let state: State = own.map(|copy| (copy.claim.clone(), copy.version.clone())).collect();
-            states.extend((!state.is_empty()).then_some(state));
-        }
+        let own = [Role::Live, Role::Standby].map(|role| state_of(&copies, role));
+        states.extend(own.into_iter().filter(|state| !state.is_empty()));
     }
     // A copy with an unreadable record is not listed, and may be served later.
     if states.is_empty() && nodes.iter().any(|node| subject.serving.contains(node)) {
         return Err(Error::Other("no node reports a copy".to_owned()));
     }
     Ok(states)
+}
+
+fn state_of(copies: &[StoredCopy], role: Role) -> State {
+    let selected = copies.iter().filter(|copy| copy.role == role);
+    selected.map(|copy| (copy.claim.clone(), copy.version.clone())).collect()
 }
 
 async fn read_node(cx: &Context, node: &str, subject: &Subject) -> Result<Vec<StoredCopy>> {

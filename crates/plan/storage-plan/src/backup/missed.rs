@@ -2,10 +2,12 @@
 //!
 //! A takeover holds the PVCs that may have missed writes. The leader [compares](decide) each pod's copies on the nodes
 //! with its last backups, and either releases the PVCs or records a [`Verdict`] on them. The command then promotes the
-//! standby copies as usual, and restores that backup over them.
+//! standby copies as usual, and restores that backup over them. If the user starts the lost nodes instead, the leader
+//! repeats the comparison by itself ([`ComparisonPlanner`]).
 //!
 //! **Invariant: the verdict precedes the promotion**, after which the standby copy would outrank every backup.
 
+mod comparison;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +23,7 @@ use serde_json::{Value, json};
 use super::{Backup, Phase, schedule};
 use crate::copies::{Version, Versions, compare, rank};
 use crate::restore::HOLD;
+pub use comparison::{ComparisonPlanner, needs_all_nodes};
 
 /// The value of [`HOLD`] on a PVC that a takeover holds.
 pub const HOLDER: &str = "kube-system/takeover";
@@ -57,6 +60,20 @@ pub enum Verdict {
     },
     /// These and the copies on the nodes have no rank, so the user chooses.
     Diverged(Vec<BackupRef>),
+}
+
+impl Verdict {
+    /// Returns whether the volumes that a pod would mount have all writes of this verdict's backups, as those of a
+    /// returned node can. It is not enough that they outrank the backups, because a promoted copy does.
+    pub fn is_obsolete(&self, mounted: &State, last_backups: &[(BackupRef, State)]) -> bool {
+        let named = match self {
+            Self::Newer { backup, .. } => std::slice::from_ref(backup),
+            Self::Diverged(backups) => backups,
+        };
+        named.iter().all(|named| {
+            last_backups.iter().any(|(backup, stored)| backup.id == named.id && covers(mounted, stored))
+        })
+    }
 }
 
 /// Returns whether a takeover holds the PVC.
@@ -140,10 +157,7 @@ pub fn decide(on_nodes: &[State], backups: &[(BackupRef, State)]) -> Option<Verd
     let candidates = candidates.chain(backups.iter().map(|(found, state)| (Some(found), state)));
     let ranking = rank(candidates, |(_, state)| versions(state));
     if let Some((Some(backup), state)) = ranking.only() {
-        let covers = |(claim, copy): (&String, &Version)| {
-            state.get(claim).is_some_and(|own| !own.is_compared_by_time(copy) && compare(own, copy).covers())
-        };
-        let covers_nodes = on_nodes.iter().flatten().all(covers);
+        let covers_nodes = on_nodes.iter().all(|copies| covers(state, copies));
         return Some(Verdict::Newer { backup: (*backup).clone(), covers_nodes });
     }
     // The cluster has continued beside a backup that it knows, which may be too old to have a rank.
@@ -151,6 +165,13 @@ pub fn decide(on_nodes: &[State], backups: &[(BackupRef, State)]) -> Option<Verd
     let rivals = ranking.newest.iter().filter_map(|(backup, _)| *backup);
     let rivals: Vec<BackupRef> = rivals.filter(|backup| backup.is_unrecorded || !has_node).cloned().collect();
     (!rivals.is_empty()).then_some(Verdict::Diverged(rivals))
+}
+
+/// Returns whether a state is known to have all writes of another.
+fn covers(state: &State, other: &State) -> bool {
+    other.iter().all(|(claim, copy)| {
+        state.get(claim).is_some_and(|own| !own.is_compared_by_time(copy) && compare(own, copy).covers())
+    })
 }
 
 fn versions(state: &State) -> Versions<'_> {

@@ -18,6 +18,8 @@ pub enum Obstacle {
     Disputed(String),
     /// The copies of this other volume of the same pod have not been compared yet.
     Sibling(String),
+    /// A takeover has not compared the pod's copies with its backups yet.
+    Uncompared,
     /// The volume's newest copy does not match that of this other PVC of the same pod.
     Inconsistent(Newest, String, Newest),
     /// These copies have no rank, so the user must choose.
@@ -35,6 +37,9 @@ impl fmt::Display for Obstacle {
         match self {
             Self::Sibling(volume) => {
                 write!(f, "the copies of its pod's other volume {volume} are being compared")
+            }
+            Self::Uncompared => {
+                write!(f, "a backup may be newer than its standby copy, until `stead takeover` compares them")
             }
             Self::Inconsistent(own, claim, other) => {
                 write!(

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::candidates::{Candidate, ranked};
 use super::repair::Situation;
 use super::{DiskStep, Doubt, LocalCopy, Location, Obstacle, Placement, Repair, Transition, home};
+use crate::backup::missed;
 use crate::copies::{CopyName, Lineage, Version, from_nanoseconds};
 use crate::standby;
 use crate::volume_move::Unit;
@@ -100,6 +101,8 @@ impl Situation<'_> {
         let next =
             self.copies.values().map(LocalCopy::known_generation).fold(latest, u64::max).saturating_add(1);
         let node = match &newest {
+            // A promoted copy would outrank the backups.
+            Newest::Standby(..) if self.is_uncompared() => return Repair::Wait(Obstacle::Uncompared),
             Newest::Standby(node, time) => {
                 let handoff = Placement { generation: next, node: node.clone(), replica: Some(*time) };
                 return Repair::Locate(Transition::Promote(handoff));
@@ -173,6 +176,11 @@ impl Situation<'_> {
     pub(super) fn unit(&self) -> Option<Unit<'_>> {
         let claim = self.volume.spec.as_ref()?.claim_ref.as_ref()?;
         Some(Unit::for_failover(self.world, claim.namespace.as_ref()?, claim.name.as_ref()?))
+    }
+
+    /// Returns whether a takeover has yet to compare a volume of the pods with its backups.
+    fn is_uncompared(&self) -> bool {
+        self.unit().is_some_and(|unit| unit.volumes.values().any(|(claim, _)| missed::is_uncompared(claim)))
     }
 
     /// Returns the copy with which another volume of the pods has begun to continue in the same recovery.

@@ -52,11 +52,11 @@ impl Operator {
         self.complete_takeover(&server, &lost).await
     }
 
-    pub(super) async fn interrupt_takeover(&mut self, text: &'static str) -> Result<()> {
+    pub(super) async fn interrupt_takeover(&mut self, text: &'static str, repeats: bool) -> Result<()> {
         let (server, lost) = self.lose_leader(None);
         let result = self.run_takeover(Server { hangs_at: Some(text), ..server.clone() }, &lost, &[]).await?;
         ensure!(result.is_none(), "the command has ended before the interruption: {result:?}");
-        self.complete_takeover(&server, &lost).await
+        if repeats { self.complete_takeover(&server, &lost).await } else { Ok(()) }
     }
 
     /// Returns the survivor and the lost nodes.

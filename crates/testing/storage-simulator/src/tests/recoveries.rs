@@ -1,5 +1,7 @@
 //! Takeovers and disaster recoveries that must continue with a backup.
 
+use plan_core::nodes::DECLARED_OFF;
+
 use super::check;
 use crate::script::Event::{self, *};
 use crate::script::Set::{Db, Queue};
@@ -31,6 +33,23 @@ fn no_pod_starts_on_the_older_copy_while_a_takeover_is_interrupted() {
         let end = [InterruptTakeOver(text), Settle, ExpectBackedUp(Db, 1)];
         check(&[&START[..], &[Deploy(Db, "a"), PowerOff("b")], &BACK_UP, &end].concat());
     }
+}
+
+#[test]
+fn pod_starts_on_the_returned_node_after_an_abandoned_takeover() {
+    // After the reset and the comparison.
+    for text in ["kube-system/takeover", "stead.dev/newer-backup"] {
+        let end = [AbandonTakeOver(text), Return];
+        let report = check(&[&START[..], &[Deploy(Db, "a"), PowerOff("b")], &BACK_UP, &end].concat());
+        assert_eq!(report.running, [(Db, "a")], "\n{report}");
+    }
+}
+
+#[test]
+fn copy_of_a_volume_that_the_survivor_has_lost_track_of_is_compared_before_its_promotion() {
+    let promoted = [KeepBackupsOn("c"), Deploy(Db, "a"), Write(5), TakeOver, Write(40)];
+    let end = [InterruptTakeOver(DECLARED_OFF), Settle, ExpectBackedUp(Db, 2)];
+    check(&[&promoted[..], &BACK_UP, &end].concat());
 }
 
 #[test]

@@ -31,6 +31,12 @@ fn survivor_that_missed_the_move_to_the_lost_server_promotes_its_copy() {
 }
 
 #[test]
+fn takeover_waits_until_it_knows_the_volumes_that_had_moved_to_the_lost_server() {
+    let moved = [Deploy(Db, "c"), DisableFailover, TakeOver, Move(Db, "b"), Settle, Write(40)];
+    check_ends("c", 0, &[&moved[..], &[TakeOver]].concat());
+}
+
+#[test]
 fn volume_that_moved_while_the_survivor_was_off_is_not_rolled_back() {
     for set in [Db, Queue] {
         let events = vec![Deploy(set, "a"), PowerOff("b"), Move(set, "c"), Settle, Write(5), TakeOver];
@@ -44,6 +50,15 @@ fn volume_that_moved_while_the_survivor_was_off_is_not_rolled_back() {
 fn former_owner_that_returns_after_a_takeover_yields_to_the_promoted_node() {
     let promoted = [Deploy(Db, "c"), Write(15), PowerOff("c"), Write(2), ShutDown("b"), Write(70)];
     check_ends("a", 2, &[&promoted[..], &[TakeOver, Boot("a"), Write(10), Return, Write(40)]].concat());
+}
+
+#[test]
+fn takeover_ends_only_after_the_promotion_of_a_volume_that_the_survivor_has_lost_track_of() {
+    check_ends(
+        "c",
+        4,
+        &[Deploy(Db, "a"), Write(5), TakeOver, Write(50), TakeOver, Write(1), Return, Write(40)],
+    );
 }
 
 #[test]

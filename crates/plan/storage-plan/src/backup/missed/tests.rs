@@ -44,6 +44,22 @@ fn newest_copy_wins_whatever_the_clocks_say() {
 }
 
 #[test]
+fn verdict_ends_only_if_the_volume_has_all_writes_of_its_backup() {
+    let state = |position| {
+        State::from([("data".to_owned(), Version { position: Some(position), ..Version::default() })])
+    };
+    let backup = |id: &str| BackupRef { id: id.to_owned(), ..BackupRef::default() };
+    let synced = Position::root(1).at(5);
+    let verdict = Verdict::Newer { backup: backup("newer"), covers_nodes: true };
+    let last = [(backup("newer"), state(synced.at(9)))];
+    assert!(verdict.is_obsolete(&state(synced.at(9).open()), &last));
+    let promoted = state(synced.promoted(2).at(7).open());
+    assert!(!verdict.is_obsolete(&promoted, &last));
+    assert!(!verdict.is_obsolete(&promoted, &[(backup("of the promoted copy"), promoted.clone())]));
+    assert!(!verdict.is_obsolete(&State::new(), &last));
+}
+
+#[test]
 fn copy_that_is_passed_over_by_time_is_kept() {
     let state = |at| State::from([("data".to_owned(), Version { time: hour(at), ..Version::default() })]);
     let backup = |id: &str, at| (BackupRef { id: id.to_owned(), ..BackupRef::default() }, state(at));

@@ -180,6 +180,8 @@ fn no_pod_starts_on_a_volume_whose_restore_failed() {
             .to_string(),
     );
     assert!(stead.event("pod/pinned", "FailedMount").contains("is being restored"));
+    let why = stead.run("why pod/pinned");
+    assert!(why.contains("until it is completely restored"), "{why}");
 
     fs::write(&pack, intact).expect("a pack");
     assert_fails(&stead, RESTORE, "pod/pinned uses pvc/data-db-0 and has no controller");
