@@ -12,14 +12,15 @@ const SCRUB: &str = r#"BEGIN;
 UPDATE "user" SET email = 'user' || id || '@example.com', avatar_email = '';
 DELETE FROM email_address"#;
 const EMAILS: &str = r#"connect db -- -Atc 'select email from "user" order by id'"#;
-/// A pod of the developer's, with a search that includes the logs and the free pages of both volumes.
-const SEARCH: &str = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: search}, spec: {
-    selector: {matchLabels: {app: search}}, template: {metadata: {labels: {app: search}}, spec: {
+/// A pod of the developer's, with a search that includes the logs and the free pages of a volume.
+const SEARCH: &str = "{apiVersion: apps/v1, kind: Deployment, metadata: {name: search-CLAIM}, spec: {
+    selector: {matchLabels: {search: CLAIM}}, template: {metadata: {labels: {search: CLAIM}}, spec: {
     terminationGracePeriodSeconds: 0,
     containers: [{name: search, image: busybox, command: [sleep, '1000000'],
-      volumeMounts: [{name: db, mountPath: /volumes/db}, {name: files, mountPath: /volumes/files}]}],
-    volumes: [{name: db, persistentVolumeClaim: {claimName: data-db-0}},
-      {name: files, persistentVolumeClaim: {claimName: gitea}}]}}}}";
+      volumeMounts: [{name: data, mountPath: /volume}]}],
+    volumes: [{name: data, persistentVolumeClaim: {claimName: CLAIM}}]}}}}";
+/// The PVCs of the branch, which can be on different nodes.
+const CLAIMS: [&str; 2] = ["data-db-0", "gitea"];
 
 fn install(stead: &Stead) {
     stead.run("create namespace git");
@@ -44,7 +45,7 @@ fn add_user(stead: &Stead, name: &str, address: &str) {
     stead.run(&format!("exec deploy/gitea -n git -- gitea --config /tmp/app.ini {create}"));
 }
 
-/// Asserts that the user finds none of the values. Returns whether the pod that searches the volumes was running.
+/// Asserts that the user finds none of the values. Returns whether the pods that search the volumes were running.
 fn search(user: &Stead, values: &[String]) -> bool {
     let mut text = readable_objects(user);
     text += &String::from_utf8_lossy(&user.try_run("logs db-0 --all-containers").stdout);
@@ -52,11 +53,15 @@ fn search(user: &Stead, values: &[String]) -> bool {
         assert!(!text.contains(value), "an object or a log has {value}");
     }
     let patterns = Vec::from_iter(values.iter().map(|value| format!("-e {value}"))).join(" ");
-    let output =
-        user.try_run(&format!("exec deploy/search -- sh -c 'grep -rlsF {patterns} /volumes; echo done'"));
-    let found = String::from_utf8_lossy(&output.stdout);
-    assert!(!found.contains("/volumes"), "{found}");
-    found == "done\n"
+    let outputs = CLAIMS.map(|claim| {
+        let output = user.try_run(&format!(
+            "exec deploy/search-{claim} -- sh -c 'grep -rlsF {patterns} /volume; echo done'"
+        ));
+        let found = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(!found.contains("/volume"), "{found}");
+        found
+    });
+    outputs == ["done\n"; 2]
 }
 
 /// Requests Gitea through the branch's own Ingress, and its database through a forwarded port.
@@ -118,7 +123,9 @@ fn nightly_developer_finds_no_password_and_no_scrubbed_address() {
     let mut values =
         Vec::from(["password", "admin-password"].map(|key| secret_key(&a, "db-credentials -n git", key)));
     values.push("real.example".to_owned());
-    developer.apply(SEARCH);
+    for claim in CLAIMS {
+        developer.apply(&SEARCH.replace("CLAIM", claim));
+    }
     until("the developer has searched the volumes", || search(&developer, &values));
     add_user(&a, "bob", "second.customer@real.example");
     let is_done = AtomicBool::new(false);
