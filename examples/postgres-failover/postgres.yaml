@@ -1115,7 +1115,7 @@ kind: ConfigMap
 metadata:
   name: postgres-scripts
   labels:
-    stead.dev/checksum: sha-8b0709e15191
+    stead.dev/checksum: sha-90ea587024f3
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -1848,8 +1848,10 @@ data:
   prepare.py: |
     """Prepares the volume and the configuration for Patroni."""
     import time
+    from collections.abc import Callable
     from pathlib import Path
 
+    import election
     import first_start
     import held_users
     import repair
@@ -1858,22 +1860,105 @@ data:
     from cluster import FAILURES, log
 
 
-    def main() -> None:
-        held_users.hold(Path("/credentials"))
-        versions.main()
-        if settings.BOOTSTRAP.exists():
-            first_start.main()
-        repair.discard_unusable_data()
+    def retry(step: Callable[[], None]) -> None:
         while True:
             try:
-                return settings.apply()
+                return step()
             except FAILURES as failure:
                 log(f"retrying after: {failure}")
                 time.sleep(1)
 
 
+    def main() -> None:
+        held_users.hold(Path("/credentials"))
+        retry(election.announce)
+        versions.main()
+        if settings.BOOTSTRAP.exists():
+            first_start.main()
+        repair.discard_unusable_data()
+        retry(settings.apply)
+        retry(election.wait)
+
+
     if __name__ == "__main__":
         main()
+  election.py: |
+    """Runs before Patroni after a restore, and lets the server with the newest data start first.
+
+    Without its records, Patroni elects the first server that runs. That one may have been down or behind when the volumes
+    were copied, and the others would then discard the commits that it lacks.
+    """
+    import json
+    import re
+    import subprocess
+    import time
+
+    from cluster import NAME, POD, Json, Record, api, control_data, log, members, replicas
+    from readiness import report
+    from repair import damage
+    from versions import DATA, system_id
+
+    POSITION = "position"  # On a pod: the end of its WAL, or null without usable data
+
+
+    def parse_lsn(text: str) -> int:
+        high, low = text.split("/")
+        return int(high, 16) << 32 | int(low, 16)
+
+
+    def end_of_wal() -> tuple[int, int]:
+        """Returns the last timeline, and the location of its last record."""
+        timeline = max((int(file.name[:8], 16) for file in DATA.glob("pg_wal/" + "[0-9A-F]" * 24)), default=0)
+        start = control_data().get("Latest checkpoint location", "0/0")
+        # A timeline can begin after the last checkpoint
+        if (history := DATA / f"pg_wal/{timeline:08X}.history").exists():
+            start = max(start, *re.findall(r"^\d+\t(\S+)", history.read_text(), re.MULTILINE), key=parse_lsn)
+        command = f"pg_waldump --path={DATA} --timeline={timeline} --start={start} | tail -n 1"
+        last = re.search(r"lsn: ([0-9A-F/]+)", subprocess.run(command, shell=True, capture_output=True, text=True).stdout)
+        return timeline, parse_lsn(last[1] if last else start)
+
+
+    def own_position() -> Json | None:
+        if not system_id(DATA) or damage():
+            return None
+        # Of equal servers, the former primary spares the others a rewind
+        return {"system": system_id(DATA), "rank": [*end_of_wal(), not (DATA / "standby.signal").exists()]}
+
+
+    def has_had_primary() -> bool:
+        return Record("leader").version is not None
+
+
+    def announce() -> None:
+        """Precedes everything that can wait for another server."""
+        if not has_had_primary():
+            api(f"pods/{POD}", {"metadata": {"annotations": {POSITION: json.dumps(own_position())}}})
+
+
+    def obstacle() -> str | None:
+        """Returns the reason why Patroni must not start yet, if there is one."""
+        if has_had_primary():
+            return None
+        announced = {pod["name"]: pod.get("annotations", {}).get(POSITION) for pod in members()}
+        if not (own := json.loads(announced.get(POD) or "null")):
+            return None
+        names = [f"{NAME}-{ordinal}" for ordinal in range(replicas())]
+        if missing := [name for name in names if not announced.get(name)]:
+            return f"waiting for {missing[0]}, which may have newer commits: if it cannot start, delete its PVC and its pod"
+        positions = {name: json.loads(announced[name]) for name in names}
+        # versions.py decides between major versions
+        ranks = {name: found["rank"] for name, found in positions.items() if found and found["system"] == own["system"]}
+        newest = max(ranks, key=ranks.__getitem__, default=POD)
+        return None if newest == POD else f"waiting for {newest}, which has the newest data"
+
+
+    def wait() -> None:
+        reported = None
+        while reason := obstacle():
+            if reason != reported:
+                log(reported := reason)
+                report(reason)
+            time.sleep(0.2)
   settings.py: |
     """Merges the StatefulSet's settings into Patroni's dynamic configuration, which `patronictl edit-config` also changes.
 
@@ -4558,14 +4643,14 @@ kind: StatefulSet
 metadata:
   name: postgres
   labels:
-    stead.dev/checksum: sha-3fed36394c7b
+    stead.dev/checksum: sha-eee4845d0b23
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=two,failover=api
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "13"
+    stead.dev/template-revision: "14"
     stead.dev/archive: lag=2m,statefulset=postgres-archive,storage=volumes
     stead.dev/connect: |
       secret: postgres-credentials
@@ -4598,7 +4683,7 @@ spec:
         app.kubernetes.io/instance: postgres
         app.kubernetes.io/component: database
       annotations:  # A change restarts the pods one by one
-        postgresql/scripts: "13"  # Running scripts load a fix only then
+        postgresql/scripts: "14"  # Running scripts load a fix only then
         # settings.py applies these
         postgresql/defaults: |
           shared_buffers=64MB

@@ -25,6 +25,7 @@ fixes:
 - the server can have further databases and users
 - commits do not wait for the new replicas of a growing database
 - a restore does not admit a removed user, and a read-only user cannot write through functions
+- after a restore, the server with the newest data becomes the primary
 secret-keys:
   AWS_ACCESS_KEY_ID: &all-keys
     create a Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and password, and keep them outside the

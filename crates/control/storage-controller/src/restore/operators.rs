@@ -2,13 +2,15 @@
 
 use apimachinery::meta::ObjectExt;
 use http::Method;
+use plan_core::Key;
 use plan_core::identity::object_ref;
+use plan_core::objects::name;
 use plan_core::operator::Kinds;
 use serde_json::{Value, json};
-use storage_plan::restore::RestoreSource;
 use storage_plan::restore::adapt::{CLAIM, api_version, id, is_built_in, kind};
 use storage_plan::restore::hazards::Hazard;
 use storage_plan::restore::operators::{self, PAUSED_BY_RESTORE, identity, patroni, record};
+use storage_plan::restore::{RestoreSource, generated, held_by};
 
 use super::Job;
 use super::source::{Data, Source};
@@ -166,6 +168,20 @@ impl Job {
 
     /// Removes Patroni's records of the data that was replaced. Its pods must be stopped.
     pub(super) async fn reset_positions(&self, source: &Source) -> Result<()> {
+        let actions = {
+            let (world, own) = (self.cx.informers.world(), Key::from_meta(&self.restore.metadata));
+            // The step can be repeated after the PVCs were released.
+            let held = world
+                .claims
+                .in_namespace(&self.namespace)
+                .filter(|claim| held_by(claim).as_ref() == Some(&own));
+            generated::forget_roles(
+                &world,
+                &self.namespace,
+                &held.map(|claim| name(&claim.metadata)).collect(),
+            )
+        };
+        self.write(&actions).await?;
         let records = patroni::records(&self.cx.informers.world(), &self.namespace, &source.selected());
         for record in records {
             if let Some(patch) = self.get(&record).await?.as_ref().and_then(patroni::reset) {

@@ -12,8 +12,11 @@ use std::collections::BTreeSet;
 use apimachinery::annotations::{ARCHIVE, CONNECT};
 use apimachinery::meta::ObjectExt;
 use apimachinery::replication::Archive;
+use plan_core::objects::delete;
+use plan_core::stateful_sets::claim_names;
+use plan_core::stateful_sets::ordinals::Ordinals;
 use plan_core::workload::Workload;
-use plan_core::{World, related};
+use plan_core::{Action, World, related};
 use serde_json::Value;
 
 use super::adapt::{CLAIM, id, is_built_in, kind};
@@ -58,6 +61,23 @@ pub fn patroni_records(set: &Value) -> impl Iterator<Item = String> {
     let is_postgres = is_database(set) && set.label(IDENTITY_LABELS[0]) == Some("postgres");
     let endings = ROLE_RECORDS.into_iter().chain(["-config"]).filter(move |_| is_postgres);
     endings.map(|ending| format!("{}{ending}", set.name()))
+}
+
+/// Returns the writes that delete the role records of the databases whose PVCs are all among the restored `claims`.
+/// The servers then compare their data before they elect a primary.
+pub fn forget_roles(world: &World, namespace: &str, claims: &BTreeSet<&str>) -> Vec<Action> {
+    let mut actions = Vec::new();
+    for set in world.stateful_sets.in_namespace(namespace) {
+        let own = Vec::from_iter(Ordinals::for_set(set).iter().flat_map(|ordinal| claim_names(set, ordinal)));
+        if own.is_empty() || !own.iter().all(|claim| claims.contains(&**claim)) {
+            continue;
+        }
+        let set = Workload::StatefulSet(set).to_value();
+        let records = patroni_records(&set).filter(|record| !record.ends_with("-config"));
+        actions
+            .extend(records.filter_map(|record| Some(delete(&**world.config_maps.get(namespace, &record)?))));
+    }
+    actions
 }
 
 /// Returns the companions of the databases among `selected`, in creation order. `saved` has the whole namespace.

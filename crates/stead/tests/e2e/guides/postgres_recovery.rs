@@ -274,6 +274,8 @@ fn nightly_patroni_with_the_limit_of_spilo_elects_a_primary_after_a_restore() {
     stead.run(&format!("new postgres shop --replicas 1 --set archive=off {SMALL} --apply"));
     stead
         .run("exec shop-0 -c postgres -- patronictl edit-config --force -s maximum_lag_on_failover=33554432");
+    // A restore deletes the records of a database that stead has generated.
+    stead.run("label sts/shop app.kubernetes.io/name=spilo --overwrite");
     shop.sql("shop", "create table orders (n int primary key)");
     shop.insert(1);
     stead.run("volume snapshot sts/shop --name early");
@@ -290,4 +292,32 @@ fn nightly_patroni_with_the_limit_of_spilo_elects_a_primary_after_a_restore() {
     stead.run(restore);
     shop.insert(3);
     assert_eq!(shop.sql("shop", ROWS), "1,3");
+}
+
+#[test]
+#[ignore = "needs root, image timescaledb-ha"]
+fn nightly_server_that_was_down_during_a_snapshot_is_not_elected_after_its_restore() {
+    let stead = Stead::start("patroni-election", &[IMAGE]);
+    let shop = Shop(&stead);
+    stead.run(&format!("new postgres shop --replicas 2 --set archive=off {SMALL} --apply"));
+    shop.sql("shop", "create table orders (n int primary key)");
+    shop.insert(1);
+    let node = stead.field("nodes", ".items[0].metadata.name");
+    stead.run(&format!("cordon {node}"));
+    stead.run("delete pod shop-0");
+    shop.insert(2);
+    stead.run("volume snapshot sts/shop --name uneven");
+    stead.run(&format!("uncordon {node}"));
+    // Patroni's records now favour the server that lacks a row in the snapshot.
+    stead.wait_for_pod_ready("shop-0");
+    stead.run("delete pod shop-1");
+    shop.insert(3);
+    assert_eq!(shop.primary(), "shop-0");
+
+    for (restore, flag) in [("--to-namespace copy", " -n copy"), ("--yes", "")] {
+        stead.run(&format!("restore sts/shop --from uneven {restore}"));
+        shop.expect_output(&format!("logs shop-0 -c postgres{flag}"), "waiting for shop-1");
+        stead.run(&format!("wait --for=condition=Ready pod/shop-0 pod/shop-1 --timeout=5m{flag}"));
+        assert_eq!(shop.sql(&format!("shop{flag}"), ROWS), "1,2");
+    }
 }
