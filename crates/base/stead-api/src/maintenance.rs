@@ -47,7 +47,7 @@ pub struct BackupMaintenanceSpec {
     /// Restores a node's volumes after a disaster. Only `stead backup restore` creates this operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recover: Option<RecoverSpec>,
-    /// Compares the PVCs that a takeover holds with their backups. `stead takeover` and the leader create this operation.
+    /// Compares the PVCs that a takeover holds with their backups. Only stead creates this operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compare: Option<CompareSpec>,
 }

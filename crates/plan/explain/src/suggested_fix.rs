@@ -42,14 +42,8 @@ pub(crate) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
             crate::backup::create_backup(repository, (!all_namespaces).then_some(namespace.as_str()))
         }
         SuggestedFix::TestReceiver => test_receiver(name, namespace),
-        SuggestedFix::CancelRestore => delete_restore(
-            "start that node; if it will not return, cancel the restore and repeat it",
-            name,
-            &flag,
-        ),
-        SuggestedFix::RepeatRestore => {
-            delete_restore("fix the cause and restore again; to dismiss this failure", name, &flag)
-        }
+        SuggestedFix::CancelRestore => cancel_restore(name, &flag),
+        SuggestedFix::RepeatRestore => delete_restore(name, &flag),
         SuggestedFix::CancelMove => delete_move(waiting, "resolve the cause, or cancel the move"),
         SuggestedFix::RepeatMove => {
             delete_move(waiting, "fix the cause and try again; to dismiss this failure")
@@ -152,7 +146,13 @@ fn delete_move(waiting: &Waiting, text: &str) -> Fix {
     Fix::run(Remedy::DeleteMove, text, format!("stead delete volumemove {name}{}", namespace_flag(namespace)))
 }
 
-fn delete_restore(text: &str, name: &str, flag: &str) -> Fix {
+fn cancel_restore(name: &str, flag: &str) -> Fix {
+    let text = "start that node; if it will not return, cancel the restore and repeat it";
+    Fix::run(Remedy::DeleteRestore, text, format!("stead delete restores.stead.dev {name}{flag}"))
+}
+
+fn delete_restore(name: &str, flag: &str) -> Fix {
+    let text = "fix the cause and restore again; to dismiss this failure";
     Fix::run(Remedy::DeleteRestore, text, format!("stead delete restores.stead.dev {name}{flag}"))
 }
 

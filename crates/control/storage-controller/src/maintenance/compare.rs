@@ -87,7 +87,7 @@ async fn compare(cx: &Context, needs_all_nodes: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns the verdict on a subject. An earlier one is never decided again, because a copy may have been promoted since.
+/// Returns the verdict on a subject. An earlier one is not decided again, because a promotion may have followed it.
 async fn decide(cx: &Context, subject: &Subject, backups: &[(BackupRef, State)]) -> Result<Option<Verdict>> {
     match (&subject.verdict, &subject.home) {
         (None, _) if backups.is_empty() => Ok(None),

@@ -21,7 +21,7 @@ pub(super) async fn wait_for_owners(survivor: &dyn Survivor) -> Result<()> {
     wait_while(survivor, may_have_moved).await.map(drop)
 }
 
-/// Waits until the volumes have their locations, and names those that have continued with a standby copy since `before`.
+/// Waits until the volumes have their locations, and names those whose standby copies were promoted since `before`.
 ///
 /// # Errors
 ///
