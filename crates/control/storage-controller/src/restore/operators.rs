@@ -168,7 +168,7 @@ impl Job {
 
     /// Removes Patroni's records of the data that was replaced. Its pods must be stopped.
     pub(super) async fn reset_positions(&self, source: &Source) -> Result<()> {
-        let actions = {
+        let databases = {
             let (world, own) = (self.cx.informers.world(), Key::from_meta(&self.restore.metadata));
             // The step can be repeated after the PVCs were released.
             let held = world
@@ -181,7 +181,11 @@ impl Job {
                 &held.map(|claim| name(&claim.metadata)).collect(),
             )
         };
-        self.write(&actions).await?;
+        for (scripts, actions) in databases {
+            if self.get(&scripts).await?.as_ref().is_some_and(generated::compares_before_election) {
+                self.write(&actions).await?;
+            }
+        }
         let records = patroni::records(&self.cx.informers.world(), &self.namespace, &source.selected());
         for record in records {
             if let Some(patch) = self.get(&record).await?.as_ref().and_then(patroni::reset) {

@@ -17,7 +17,7 @@ use plan_core::stateful_sets::claim_names;
 use plan_core::stateful_sets::ordinals::Ordinals;
 use plan_core::workload::Workload;
 use plan_core::{Action, World, related};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::adapt::{CLAIM, id, is_built_in, kind};
 use super::selection;
@@ -63,10 +63,10 @@ pub fn patroni_records(set: &Value) -> impl Iterator<Item = String> {
     endings.map(|ending| format!("{}{ending}", set.name()))
 }
 
-/// Returns the writes that delete the role records of the databases whose PVCs are all among the restored `claims`.
-/// The servers then compare their data before they elect a primary.
-pub fn forget_roles(world: &World, namespace: &str, claims: &BTreeSet<&str>) -> Vec<Action> {
-    let mut actions = Vec::new();
+/// Returns the ConfigMap of scripts, and the writes that delete the role records, of each database whose PVCs are all
+/// among the restored `claims`. The writes apply only if [`compares_before_election`].
+pub fn forget_roles(world: &World, namespace: &str, claims: &BTreeSet<&str>) -> Vec<(Value, Vec<Action>)> {
+    let mut databases = Vec::new();
     for set in world.stateful_sets.in_namespace(namespace) {
         let own = Vec::from_iter(Ordinals::for_set(set).iter().flat_map(|ordinal| claim_names(set, ordinal)));
         if own.is_empty() || !own.iter().all(|claim| claims.contains(&**claim)) {
@@ -74,10 +74,20 @@ pub fn forget_roles(world: &World, namespace: &str, claims: &BTreeSet<&str>) -> 
         }
         let set = Workload::StatefulSet(set).to_value();
         let records = patroni_records(&set).filter(|record| !record.ends_with("-config"));
-        actions
-            .extend(records.filter_map(|record| Some(delete(&**world.config_maps.get(namespace, &record)?))));
+        let records = records.filter_map(|record| world.config_maps.get(namespace, &record));
+        let actions = Vec::from_iter(records.map(|record| delete(&**record)));
+        if !actions.is_empty() {
+            let metadata = json!({"name": format!("{}-scripts", set.name()), "namespace": namespace});
+            databases.push((json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}), actions));
+        }
     }
-    actions
+    databases
+}
+
+/// Returns whether a database with these scripts compares its servers' data if it has no role records. Otherwise those
+/// records are all that makes an election wait for a quorum.
+pub fn compares_before_election(scripts: &Value) -> bool {
+    scripts["data"]["election.py"].is_string()
 }
 
 /// Returns the companions of the databases among `selected`, in creation order. `saved` has the whole namespace.
