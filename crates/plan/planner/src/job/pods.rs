@@ -8,11 +8,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::cause::JobWait;
 use plan_core::identity::object_ref;
 use plan_core::jobs::COMPLETION_INDEX;
-use plan_core::objects::{controller_ref, delete, name, namespace, remove_finalizer, uid};
+use plan_core::objects::{controller_ref, delete, is_terminating, name, namespace, remove_finalizer, uid};
 use plan_core::world::to_value;
 use plan_core::{Action, Plan, numbers};
 
 use super::counts::{PodCounts, uncounted};
+use super::failure_policy::{FailureAction, failure_action};
 use super::outcome::JobOutcome;
 use super::{JobView, TRACKING_FINALIZER, backoff, is_tracked, reasons};
 use crate::names::NameSequence;
@@ -21,6 +22,8 @@ use crate::replica_set::sort_for_deletion;
 /// The maximum number of pods that one plan creates or deletes. The next plan continues the work
 /// (`MaxPodCreateDeletePerSync`).
 const MAX_PODS_PER_SYNC: usize = 500;
+/// The longest time that a deleted pod waits for its replacement. A rejected one must not block a drain.
+const REPLACEMENT_TIMEOUT: SignedDuration = SignedDuration::from_secs(10);
 /// The environment variable with the pod's completion index.
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
@@ -87,6 +90,30 @@ pub(super) fn do_plan_pods(view: &JobView<'_>, counts: &PodCounts, plan: &mut Pl
         let cause = JobWait::Backoff { seconds: delay.as_secs().max(1) };
         plan.wait_since(None, view.job, view.job, reasons::BACKING_OFF, cause);
     }
+}
+
+/// Removes deleted pods with an ignored failure from `to_release` while pods are missing. No counter records them, so
+/// a replacement would otherwise get the same name, and clients that wait for the deletion would never see it.
+pub(super) fn keep_until_replaced(
+    view: &JobView<'_>,
+    counts: &PodCounts,
+    to_release: &mut Vec<&Pod>,
+    plan: &mut Plan,
+) {
+    let active = view.active().count();
+    let lacks_pods = active + view.terminating().count() < desired_active(view, counts, active);
+    if !lacks_pods || view.is_suspended() || view.is_deleting {
+        return;
+    }
+    to_release.retain(|pod| {
+        let remaining = REPLACEMENT_TIMEOUT - view.now.duration_since(backoff::finished_at(pod));
+        let is_ignored = view.has_failed(pod) && failure_action(view, pod) == FailureAction::Ignore;
+        let is_kept = is_ignored && is_terminating(&pod.metadata) && remaining.is_positive();
+        if is_kept {
+            plan.requeue(remaining);
+        }
+        !is_kept
+    });
 }
 
 /// Returns the number of pods that should be active.

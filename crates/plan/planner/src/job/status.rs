@@ -35,6 +35,9 @@ pub(super) fn do_plan_status(
     let mut events = Vec::new();
     count_pods(view, &mut status);
     let mut to_release = track_finished_pods(view, counts, outcome, &mut status);
+    if outcome.is_none() {
+        pods::keep_until_replaced(view, counts, &mut to_release, plan);
+    }
     let recorded = last_failure::take_pod(view, outcome, &mut to_release);
     match outcome {
         Some(outcome) => set_outcome_conditions(view, outcome, &mut status, &mut events),

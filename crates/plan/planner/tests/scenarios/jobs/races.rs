@@ -92,3 +92,43 @@ proptest_in_two_sizes! {
         prop_assert!(harness.peak as i64 <= parallelism);
     }
 }
+
+/// Returns a Job whose only pod was deleted and has ended with an ignored exit code, and that pod's name.
+fn evicted(indexed: bool) -> (Harness, Value) {
+    let mut spec = spec(1, 1, indexed, false);
+    spec["podFailurePolicy"] =
+        json!({"rules": [{"action": "Ignore", "onExitCodes": {"operator": "In", "values": [1]}}]});
+    let mut harness = Harness::new(&spec);
+    settle(&mut harness, usize::MAX);
+    let pod = harness.delete(harness.pods().remove(0));
+    harness.finish_pod(pod.clone(), "Failed");
+    (harness, pod["metadata"]["name"].clone())
+}
+
+/// Plans until nothing changes. Each plan ends after `steps` actions.
+fn settle(harness: &mut Harness, steps: usize) {
+    harness.deliver_events(usize::MAX);
+    while harness.plan(steps, usize::MAX) {
+        harness.deliver_events(usize::MAX);
+    }
+}
+
+#[test]
+fn replacement_of_an_ignored_pod_has_another_name_although_plans_are_interrupted() {
+    for indexed in [false, true] {
+        let (mut harness, name) = evicted(indexed);
+        settle(&mut harness, 1);
+        let [replacement] = &harness.pods()[..] else { panic!("{:#?}", harness.pods()) };
+        assert_ne!(replacement["metadata"]["name"], name);
+    }
+}
+
+#[test]
+fn ignored_pod_is_released_although_no_replacement_is_created() {
+    let (mut harness, _) = evicted(false);
+    harness.tick(10);
+    harness.deliver_events(usize::MAX);
+    // The status and the finalizer precede the creation.
+    harness.plan(2, usize::MAX);
+    assert_eq!(harness.pods(), [] as [Value; 0]);
+}
