@@ -1115,7 +1115,7 @@ kind: ConfigMap
 metadata:
   name: postgres-scripts
   labels:
-    stead.dev/checksum: sha-90ea587024f3
+    stead.dev/checksum: sha-280ee503b68e
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -1944,7 +1944,7 @@ data:
             return None
         names = [f"{NAME}-{ordinal}" for ordinal in range(replicas())]
         if missing := [name for name in names if not announced.get(name)]:
-            return f"waiting for {missing[0]}, which may have newer commits: if it cannot start, delete its PVC and its pod"
+            return f"waiting for {missing[0]}, which may have newer commits: to give those up, delete its PVC and its pod"
         positions = {name: json.loads(announced[name]) for name in names}
         # versions.py decides between major versions
         ranks = {name: found["rank"] for name, found in positions.items() if found and found["system"] == own["system"]}

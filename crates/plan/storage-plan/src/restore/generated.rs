@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use apimachinery::annotations::{ARCHIVE, CONNECT};
 use apimachinery::meta::ObjectExt;
 use apimachinery::replication::Archive;
-use plan_core::objects::delete;
-use plan_core::stateful_sets::claim_names;
+use plan_core::objects::{delete, name};
+use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::stateful_sets::ordinals::Ordinals;
 use plan_core::workload::Workload;
 use plan_core::{Action, World, related};
@@ -68,8 +68,12 @@ pub fn patroni_records(set: &Value) -> impl Iterator<Item = String> {
 pub fn forget_roles(world: &World, namespace: &str, claims: &BTreeSet<&str>) -> Vec<(Value, Vec<Action>)> {
     let mut databases = Vec::new();
     for set in world.stateful_sets.in_namespace(namespace) {
-        let own = Vec::from_iter(Ordinals::for_set(set).iter().flat_map(|ordinal| claim_names(set, ordinal)));
-        if own.is_empty() || !own.iter().all(|claim| claims.contains(&**claim)) {
+        // A set that is scaled to 0 can return with any of its PVCs.
+        let ordinals = Ordinals::for_set(set);
+        let is_used = |ordinal| ordinals.count() == 0 || ordinals.contains(ordinal);
+        let all = world.claims.in_namespace(namespace).map(|claim| name(&claim.metadata));
+        let own = Vec::from_iter(all.filter(|claim| ordinal_of_claim(set, claim).is_some_and(is_used)));
+        if own.is_empty() || !own.iter().all(|claim| claims.contains(claim)) {
             continue;
         }
         let set = Workload::StatefulSet(set).to_value();

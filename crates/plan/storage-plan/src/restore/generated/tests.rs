@@ -1,13 +1,16 @@
-use apimachinery::annotations::TEMPLATE;
+use std::collections::BTreeSet;
+
+use apimachinery::annotations::{CONNECT, TEMPLATE};
 use apimachinery::meta::ObjectExt;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use plan_core::World;
 use serde_json::{Map, Value, json};
 
 use super::credentials::keep_current;
-use super::{SUSPENDED_KEY, protect_archives};
+use super::{SUSPENDED_KEY, forget_roles, protect_archives};
 use crate::backup::ancestry::Provenance;
 use crate::restore::revert::Reverter;
+use crate::restore::selection;
 
 const LEAKED: &str = "0123456789abcdefLEAKED";
 const URL: &str = "https://s3.test/bucket";
@@ -174,5 +177,23 @@ fn only_a_clone_has_its_archive_suspended_and_a_restore_never_resumes_it() {
         let mut objects = [saved];
         protect_archives(&live.as_ref().map(world_with).unwrap_or_default(), provenance, &mut objects);
         assert_eq!(objects[0]["data"][SUSPENDED_KEY].as_str(), expected, "{provenance:?} over {live:?}");
+    }
+}
+
+#[test]
+fn roles_are_forgotten_only_with_the_data_of_all_servers() {
+    let claims = ["data-db-0", "data-db-1", "data-db-2"];
+    for (replicas, restored, is_forgotten) in
+        [(3, 3, true), (3, 2, false), (2, 2, true), (0, 3, true), (0, 2, false)]
+    {
+        let labels = json!({"app.kubernetes.io/name": "postgres", "app.kubernetes.io/instance": "db"});
+        let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet",
+            "metadata": {"name": "db", "namespace": "ns", "labels": labels, "annotations": {CONNECT: ""}},
+            "spec": {"replicas": replicas, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}});
+        let mut objects = vec![set, object("ConfigMap", "db-leader", Value::Null)];
+        objects.extend(claims.map(|claim| object("PersistentVolumeClaim", claim, Value::Null)));
+        let world = selection::world_with(&objects, |_| true);
+        let databases = forget_roles(&world, "ns", &BTreeSet::from_iter(claims.into_iter().take(restored)));
+        assert_eq!(databases.len(), usize::from(is_forgotten), "{restored} PVCs of {replicas} replicas");
     }
 }
