@@ -178,7 +178,7 @@ kind: ConfigMap
 metadata:
   name: redis-scripts
   labels:
-    stead.dev/checksum: sha-18d105f50a60
+    stead.dev/checksum: sha-c8959b319fc0
     app.kubernetes.io/name: redis
     app.kubernetes.io/instance: redis
     app.kubernetes.io/component: database
@@ -195,7 +195,7 @@ data:
     field() { printf '%s\n' "$service" | sed -n "s|.*\"$1\": *\"\([^\"]*\)\".*|\1|p"; }
   join.sh: |
     #!/bin/sh
-    # Finds the current primary before the server starts
+    # Reads the last election from the Service before the server starts
     set -eu
     . /scripts/service.sh
     trap 'exit 1' TERM
@@ -203,19 +203,7 @@ data:
     until load; do echo "waiting: cannot read the Service $NAME"; sleep 1; done
     primary=$(field statefulset.kubernetes.io/pod-name)
     election=$(field redis-election)
-    if [ -e /data/sentinel.conf ]; then
-      saved=$(sed -n 's/^sentinel monitor [^ ]* \([^.]*\).*/\1/p' /data/sentinel.conf)
-      epoch=$(sed -n 's/^sentinel config-epoch [^ ]* //p' /data/sentinel.conf)
-      if [ -z "$primary" ]; then  # The Service was deleted, but the volumes were retained
-        primary=$saved
-      elif [ "${epoch:-0}" -lt "${election:-0}" ]; then
-        # This Sentinel missed an election. If the volumes were restored, all did, and none could correct the others
-        sed -e "/^sentinel monitor /s/ $saved\./ $primary./" -e "/^sentinel known-replica /s/ $primary\./ $saved./" \
-          -e "/^sentinel config-epoch /s/[0-9]*$/$election/" /data/sentinel.conf > /data/sentinel.new
-        sync /data/sentinel.new
-        mv /data/sentinel.new /data/sentinel.conf
-      fi
-    fi
+    echo "${election:--1} $primary" > /run/redis/recorded  # A new Service has no record
     echo "${primary:-$NAME-0}" > /run/redis/primary
     echo "${election:-0}" > /run/redis/election
   route.sh: |
@@ -306,12 +294,68 @@ data:
     set -eu
     . /scripts/common.sh
     . /scripts/survey.sh
+    . /scripts/election.sh
     trap 'exit 1' TERM
+    follow_election
     [ -e /data/appendonlydir ] || touch /data/empty  # Until ready.sh removes it
     [ -e /data/empty ] || exit 0
     { listener 6380; acl_users -@all; } > /run/redis/guard.conf
     redis-server /run/redis/guard.conf --save '' --dir /run/redis > /dev/null &  # Signals an empty volume
     if wait_for_primary "this volume is empty"; then echo "${primary:?}" > /run/redis/primary; fi
+  election.sh: |
+    #!/bin/bash
+    # Finds the primary of the data on the volumes. A view is an election's epoch and its winner, such as "3 db-1"
+
+    # Prints the view of a running Sentinel. The epoch is read first, as in sentinel.sh
+    running_view() {
+      local epoch address
+      epoch=$(remote "$1" -p 26379 sentinel master "$NAME" | sed -n '/^config-epoch$/{n;p}' | grep .) &&
+        address=$(remote "$1" -p 26379 sentinel get-master-addr-by-name "$NAME") && echo "$epoch ${address%%.*}"
+    }
+    latest() { printf '%s\n' "$@" | sort -n | tail -n 1; }
+    # Sets `view` for a Sentinel whose view $1 is older than the Service's $2. If no other has seen that election either,
+    # the volumes were restored. The Service may then select a server that was down when they were copied
+    catch_up() {
+      local pod title saved unknown
+      while :; do
+        saved=("$1") unknown=''
+        for pod in $(other_pods); do
+          if view=$(running_view "$pod"); then
+            view=$(latest "$1" "$2" "$view")
+            return
+          elif title=$(remote "$pod" -p 6382 config get proc-title-template); then
+            saved+=("${title##*$'\n'}")
+          elif ! remote "$pod" -p 6380 ping > /dev/null; then  # Its volume is not empty
+            unknown+=" $pod"
+          fi
+        done
+        [ -n "$unknown" ] || break
+        echo "waiting: these servers may know a later primary but do not respond:$unknown"
+        sleep 0.5
+      done
+      # A new epoch makes the Service follow
+      view=$(latest "$2" "${saved[@]}") title=$(latest "${saved[@]}")
+      view="$((${view% *} + 1)) ${title#* }"
+    }
+    follow_election() {
+      local recorded epoch saved view
+      saved=$(grep -Is '^sentinel monitor ' /data/sentinel.conf | sed 's/^[^ ]* [^ ]* [^ ]* \([^.]*\).*/\1/' | grep .) ||
+        return 0
+      epoch=$(sed -n 's/^sentinel config-epoch [^ ]* //p' /data/sentinel.conf)
+      recorded=$(< /run/redis/recorded) view="${epoch:=0} $saved"
+      if [[ $view != "$recorded" && (${recorded% *} -lt 0 || ${recorded% *} -ge $epoch) ]]; then
+        { listener 6382; acl_users -@all; } > /run/redis/election.conf
+        redis-server /run/redis/election.conf --save '' --dir /run/redis --proc-title-template "$view" > /dev/null &
+        catch_up "$view" "$recorded"
+        sed -e "/^sentinel monitor /s/ $saved\./ ${view#* }./" -e "/^sentinel known-replica /s/ ${view#* }\./ $saved./" \
+          -e '/^sentinel config-epoch /d' -e "/^sentinel monitor /a sentinel config-epoch $NAME ${view% *}" \
+          /data/sentinel.conf > /data/sentinel.new
+        sync /data/sentinel.new
+        mv /data/sentinel.new /data/sentinel.conf
+        echo "${view#* } is the primary (election ${view% *})"
+      fi
+      echo "${view#* }" > /run/redis/primary
+    }
   redis.sh: |
     #!/bin/bash
     set -eu
@@ -325,7 +369,7 @@ data:
         tee /dev/termination-log
       exit 78
     fi
-    # The primary is read from the Service at pod startup, and from the local Sentinel after a crash
+    # The primary comes from guard.sh at pod startup, and from the local Sentinel after a crash
     until primary=$(elected 2> /dev/null); do sleep 0.2; done
     [ -e /run/redis/started ] || primary=$(< /run/redis/primary)
     touch /run/redis/started
@@ -764,14 +808,14 @@ kind: StatefulSet
 metadata:
   name: redis
   labels:
-    stead.dev/checksum: sha-304393c3a20e
+    stead.dev/checksum: sha-20521a7dbb43
     app.kubernetes.io/name: redis
     app.kubernetes.io/instance: redis
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=one,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "7"
+    stead.dev/template-revision: "8"
     stead.dev/connect: |
       secret: redis-credentials
       tlsSecret: redis-tls

@@ -4,7 +4,9 @@
 set -eu
 . /scripts/common.sh
 . /scripts/survey.sh
+. /scripts/election.sh
 trap 'exit 1' TERM
+follow_election
 [ -e /data/appendonlydir ] || touch /data/empty  # Until ready.sh removes it
 [ -e /data/empty ] || exit 0
 { listener 6380; acl_users -@all; } > /run/redis/guard.conf

@@ -10,7 +10,7 @@ if [[ $error == '>>> '* && $error != *end-of-settings* ]]; then
     tee /dev/termination-log
   exit 78
 fi
-# The primary is read from the Service at pod startup, and from the local Sentinel after a crash
+# The primary comes from guard.sh at pod startup, and from the local Sentinel after a crash
 until primary=$(elected 2> /dev/null); do sleep 0.2; done
 [ -e /run/redis/started ] || primary=$(< /run/redis/primary)
 touch /run/redis/started

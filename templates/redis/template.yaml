@@ -47,3 +47,4 @@ fixes:
 - probes, replicas and the administrator get in while the application holds all connections
 - the members report whether they accept writes, so an outage raises an alert
 - scaling restarts no server, and writes do not wait for the new replicas
+- a restored database takes the primary of its copy, not a server that may have been down then

@@ -154,28 +154,61 @@ def write_service(pod, primary, election):
     pod.write("service", json.dumps(service))
 
 
-def sentinel_state(primary, replica, epoch):
-    return (f"sentinel monitor db {primary}.db-pods.shop.svc 6379 2\nsentinel config-epoch db {epoch}\n"
-            f"sentinel known-replica db {replica}.db-pods.shop.svc 6379")
+def sentinel_state(epoch, primary):
+    replicas = "".join(f"\nsentinel known-replica db db-{n}.db-pods.shop.svc 6379" for n in range(3) if n != primary)
+    return f"sentinel monitor db db-{primary}.db-pods.shop.svc 6379 2\nsentinel config-epoch db {epoch}{replicas}"
 
 
-@pytest.mark.parametrize(("selected", "has_state", "primary"), [
-    (None, False, "db-0"), (None, True, "db-1"), ("db-2", False, "db-2"), ("db-2", True, "db-2"),
-])
-def test_primary_comes_from_the_service_and_otherwise_from_the_volume(pod, selected, has_state, primary):
-    write_service(pod, selected, 3)
-    if has_state:
-        pod.write("data/sentinel.conf", sentinel_state("db-1", "db-2", 3))
+def running(epoch, primary):
+    return {"-p 26379 sentinel master db": f"config-epoch\n{epoch}\n",
+            "-p 26379 sentinel get-master-addr-by-name db": f"db-{primary}.db-pods.shop.svc\n6379\n"}
+
+
+def waiting(epoch, primary):
+    return {"-p 6382 config get proc-title-template": f"proc-title-template\n{epoch} db-{primary}\n"}
+
+
+def join(pod, recorded, saved, others):
+    """Runs both init containers of a server with data. Views are pairs of an epoch and the primary's ordinal."""
+    write_service(pod, recorded and f"db-{recorded[1]}", recorded and recorded[0])
+    pod.write("data/appendonlydir/appendonly.aof.manifest")
+    if saved:
+        pod.write("data/sentinel.conf", sentinel_state(*saved))
     pod.run("join.sh", shell="sh")
-    assert pod.read("run/redis/primary") == primary
+    pod.stubs = STUBS
+    run(pod, "guard.sh", [ABSENT, *others])
 
 
-@pytest.mark.parametrize(("election", "expected"), [(10, ("db-2", "db-1", 10)), (9, ("db-1", "db-2", 9))])
-def test_only_a_sentinel_that_has_missed_an_election_is_corrected(pod, election, expected):
-    write_service(pod, "db-2", election)
-    pod.write("data/sentinel.conf", sentinel_state("db-1", "db-2", 9))
-    pod.run("join.sh", shell="sh")
-    assert pod.read("data/sentinel.conf") == sentinel_state(*expected)
+@pytest.mark.parametrize(("recorded", "primary"), [(None, "db-0"), ((3, 2), "db-2")])
+def test_new_sentinel_follows_the_service(pod, recorded, primary):
+    join(pod, recorded, None, [ABSENT, ABSENT])
+    assert (pod.status, pod.read("run/redis/primary")) == (0, primary)
+
+
+@pytest.mark.parametrize(("recorded", "saved", "others", "expected"), [
+    ((9, 1), (9, 1), [ABSENT, ABSENT], (9, 1)),
+    ((9, 1), (10, 2), [ABSENT, ABSENT], (10, 2)),
+    ((10, 2), (9, 0), [ABSENT, running(10, 2)], (10, 2)),
+    ((10, 2), (9, 0), [running(0, 1), ABSENT], (10, 2)),
+    ((12, 0), (9, 0), [waiting(10, 1), waiting(10, 1)], (13, 1)),
+    ((12, 0), (10, 1), [waiting(9, 0), EMPTY], (13, 1)),
+    ((12, 0), (9, 0), [waiting(10, 1), running(13, 1)], (13, 1)),
+    ((10, 0), (10, 1), [waiting(10, 1), waiting(10, 1)], (11, 1)),
+    (None, (0, 0), [waiting(1, 2), waiting(1, 2)], (2, 2)),
+    ((3, 0), (0, 0), [], (4, 0)),
+], ids=["current", "ahead-of-the-service", "missed-an-election", "peer-is-new", "restored", "restored-with-a-new-volume",
+        "restored-and-late", "another-history", "new-service", "alone"])
+def test_primary_is_that_of_the_last_election_on_the_volumes(pod, recorded, saved, others, expected):
+    join(pod, recorded, saved, others)
+    assert (pod.status, pod.read("run/redis/primary")) == (0, f"db-{expected[1]}")
+    assert sorted(pod.read("data/sentinel.conf").splitlines()) == sorted(sentinel_state(*expected).splitlines())
+
+
+@pytest.mark.parametrize("recorded", [None, (12, 0)])
+def test_restored_server_waits_for_one_that_may_know_a_later_election(pod, recorded):
+    join(pod, recorded, (0, 0), [waiting(0, 0), ABSENT])
+    assert (pod.status, pod.read("data/sentinel.conf")) == (WAITING, sentinel_state(0, 0))
+    assert "do not respond: db-2" in pod.output
 
 
 @pytest.mark.parametrize(("selected", "election", "is_routed"), [

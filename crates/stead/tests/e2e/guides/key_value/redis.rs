@@ -33,6 +33,18 @@ fn roles(stead: &Stead) -> [&'static str; 3] {
     pods
 }
 
+/// Restarts the primary until it hands over to `pod`.
+fn elect(stead: &Stead, pod: &str) {
+    until(&format!("{pod} is the primary"), || {
+        let primary = primary(stead);
+        if primary != pod {
+            cli(stead, pod, "config set replica-priority 1");
+            stead.replace_pod(&primary);
+        }
+        primary == pod
+    });
+}
+
 fn assert_all_have(stead: &Stead, greeting: &str) {
     wait_for_all(stead);
     for pod in roles(stead) {
@@ -168,6 +180,26 @@ fn nightly_newest_replica_takes_over_after_an_outage_without_the_primarys_node()
 
 #[test]
 #[ignore = "needs root"]
+fn nightly_server_that_was_down_during_a_snapshot_is_not_the_primary_after_its_restore() {
+    let stead = &Stead::start("redis-restore", &IMAGES);
+    create(stead, 3);
+    stead.run("cordon -l kubernetes.io/hostname");
+    stead.run("delete pod db-0");
+    wait_for_output(stead, "connect db -- set greeting again", "OK");
+    stead.run("volume snapshot sts/db --name uneven");
+    stead.run("uncordon -l kubernetes.io/hostname");
+    wait_for_all(stead);
+    elect(stead, "db-0");
+
+    stead.run("restore sts/db --from uneven --to-namespace copy");
+    wait_for_output(stead, "connect db -n copy -- getset greeting copied", "again");
+    stead.run("restore sts/db --from uneven --yes");
+    assert_all_have(stead, "again");
+    wait_for_output(stead, "connect db -- set greeting hello", "OK");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn nightly_scaling_and_settings_keep_writes_and_the_quorum() {
     let stead = &Stead::start("redis-scale", &IMAGES);
     create(stead, 1);
@@ -204,14 +236,7 @@ fn nightly_scaling_and_settings_keep_writes_and_the_quorum() {
 
     // This scale-down removes the primary.
     apply(stead, "redis", 5, "");
-    until("db-4 is the primary", || {
-        let primary = primary(stead);
-        if primary != "db-4" {
-            cli(stead, "db-4", "config set replica-priority 1");
-            stead.replace_pod(&primary);
-        }
-        primary == "db-4"
-    });
+    elect(stead, "db-4");
     guide.run(stead, "Scale");
     assert_ne!(primary(stead), "db-4", "it stopped without a handover");
     println!("measured: writes paused for {:.1?}", writer.longest_ack_gap());
