@@ -123,11 +123,7 @@ impl Ledger {
     /// The same after a promotion, which may lose the rows that `lost_node` acknowledged after `sync_time`.
     #[track_caller]
     pub(super) fn assert_promoted(&self, stead: &Stead, node: &str, lost_node: &str, sync_time: &str) {
-        let now = Timestamp::now();
-        let age = now.duration_since(sync_time.parse().expect("a time")).as_secs_f64();
-        let uptime = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).expect("the uptime");
-        let delay = Timestamp::now().duration_since(now).as_secs_f64();
-        let synced = std::time::Duration::from(uptime).as_secs_f64() - age - delay - CLOCK_MARGIN_SECONDS;
+        let synced = uptime_at(sync_time.parse().expect("a time"));
         assert!(
             self.rows(0).iter().any(|row| row.node == lost_node && row.uptime < synced),
             "the copy has no rows"
@@ -138,7 +134,9 @@ impl Ledger {
     /// The same after the restore of a backup, which has the rows that were acknowledged before `time`.
     #[track_caller]
     pub(super) fn assert_restored(&self, stead: &Stead, node: &str, time: Timestamp) {
-        self.assert_promoted(stead, node, node, &time.to_string());
+        let saved = uptime_at(time);
+        assert!(self.rows(0).iter().any(|row| row.uptime < saved), "the backup has no rows");
+        self.assert_rows(stead, 0, node, |row| row.uptime < saved);
     }
 
     #[track_caller]
@@ -168,6 +166,13 @@ impl Ledger {
     pub(super) fn last_row_on(&self, node: &str) -> String {
         self.rows(0).into_iter().rfind(|row| row.node == node).expect("a row on that node").id
     }
+}
+
+/// Returns an uptime of the machine that is certainly before `time`.
+fn uptime_at(time: Timestamp) -> f64 {
+    let uptime = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).expect("the uptime");
+    let age = Timestamp::now().duration_since(time).as_secs_f64();
+    std::time::Duration::from(uptime).as_secs_f64() - age - CLOCK_MARGIN_SECONDS
 }
 
 fn writer(image: &str, script: &str, volumes: &[&str]) -> Value {

@@ -4,29 +4,31 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use old_installation::{DATA_FILE, Fixture, SEED_DATA, Shape};
 use serde_json::{Value, json};
 
 use super::{container_runs, older_and_newer};
-use crate::harness::{Client, Host, Hosts, Stead, poll, until};
+use crate::harness::{Client, Host, Hosts, Stead, kill_daemon_and_pods, poll, until};
 use crate::protection::{assert_contains, output_of};
 use crate::servers::healthy_leader;
 use crate::volumes::moves::ledger::Ledger;
 use crate::volumes::moves::standby::wait_for_sync;
-use crate::volumes::moves::{Cluster, create_class};
+use crate::volumes::moves::{Cluster, create_class, wait_for_output};
 
 /// With more workloads, a debug build can lose its leader.
 const SHAPE: Shape = Shape { workloads: 3, ..Shape::TYPICAL };
 const IMAGES: [&str; 2] = ["busybox", "postgres"];
 /// The PVC of the PostgreSQL server that takes the writes.
 const ORDERS_CLAIM: &str = "data-orders-0";
+/// The first leader is second, so that each release leads the other one.
+const UPGRADE_ORDER: [&str; 3] = ["b", "a", "c"];
 /// The oldest snapshots of each schedule that may expire during the test.
 const EXPIRING: usize = 4;
 
 /// Three servers. The fixture's workloads are on `a`, and PostgreSQL takes writes on another node.
 struct Installation {
     cluster: Cluster,
-    /// The hosts in the order of the upgrade. The first leader is second, so that each release leads the other one.
     hosts: [Arc<Host>; 3],
     fixture: Fixture,
     orders: Ledger,
@@ -37,8 +39,8 @@ struct Installation {
 impl Installation {
     fn build(binary: &Path) -> Self {
         let (hosts, scratch) = (Hosts::new(3), tempfile::tempdir().expect("a directory"));
-        let upgrade_order = [1, 0, 2].map(|number| hosts.share(number));
-        upgrade_order.iter().for_each(|host| host.install(binary));
+        let shared = [0, 1, 2].map(|number| hosts.share(number));
+        shared.iter().for_each(|host| host.install(binary));
         let mut a = hosts.up(0, &IMAGES, &["--links=vxlan"]);
         let fixture = Fixture::new(SHAPE, &a.client_command(Client::Stead, ""), a.dir(), scratch.path());
         fixture.deploy().expect("running workloads");
@@ -62,31 +64,29 @@ impl Installation {
             .wait_for_list("snapshotschedules", |schedules| schedules.len() > SHAPE.workloads)
             .expect("a schedule for the database");
         cluster.a.run("backup create");
-        Self {
-            cluster,
-            hosts: upgrade_order,
-            fixture,
-            orders,
-            orders_node: "b".to_owned(),
-            _scratch: scratch,
+        Self { cluster, hosts: shared, fixture, orders, orders_node: "b".to_owned(), _scratch: scratch }
+    }
+
+    /// Installs a binary on one server after the other.
+    fn install(&mut self, binary: &Path) {
+        for name in UPGRADE_ORDER {
+            self.install_on(name, binary);
         }
     }
 
-    /// Installs a binary on one server after the other. No container may restart, and the protection must continue.
-    fn install(&mut self, binary: &Path) {
+    /// Installs a binary on one server. No container may restart, and the protection must continue.
+    fn install_on(&mut self, name: &str, binary: &Path) {
         let runs = container_runs(&self.cluster.a);
-        for host in &self.hosts {
-            let server = self.cluster.node(host.name());
-            server.stop_with("stop");
-            host.install(binary);
-            server.up();
-            let leader = ["a", "b", "c"][healthy_leader(server)];
-            println!("{} runs {}; {leader} leads", host.name(), binary.display());
-            self.orders.assert_complete(server, 0, &self.orders_node);
-            self.fixture.run_schedules().expect("a run of each schedule");
-            wait_for_sync(server, ORDERS_CLAIM);
-            assert_eq!(container_runs(server), runs, "restarting {} restarted a container", host.name());
-        }
+        let server = self.cluster.node(name);
+        server.stop_with("stop");
+        self.hosts.iter().filter(|host| host.name() == name).for_each(|host| host.install(binary));
+        server.up();
+        let leader = ["a", "b", "c"][healthy_leader(server)];
+        println!("{name} runs {}; {leader} leads", binary.display());
+        self.orders.assert_complete(server, 0, &self.orders_node);
+        self.fixture.run_schedules().expect("a run of each schedule");
+        wait_for_sync(server, ORDERS_CLAIM);
+        assert_eq!(container_runs(server), runs, "restarting {name} restarted a container");
     }
 
     /// Moves the database to its standby copy, which the move verifies.
@@ -102,6 +102,10 @@ impl Installation {
 fn snapshots_of(stead: &Stead, set: &str) -> Vec<String> {
     let snapshots = format!("groupsnapshots -l stead.dev/snapshot-schedule=protect-sts-{set}");
     stead.field(&snapshots, ".items[*].metadata.name").split(' ').map(str::to_owned).collect()
+}
+
+fn latest_backup(stead: &Stead) -> String {
+    stead.run("backup ls -o name").lines().last().expect("a backup").to_owned()
 }
 
 /// Overwrites the data of a StatefulSet, restores it with `flags`, and returns the output.
@@ -156,9 +160,48 @@ fn nightly_protection_survives_an_upgrade_and_a_downgrade_under_load() {
     installation.install(&older);
     let a = &installation.cluster.a;
     assert_restores(a, "db-0", &format!("--from {snapshot}"), "newer\n");
-    let backups = a.run("backup ls -o name");
-    let latest = backups.lines().last().expect("a backup");
-    assert_restores(a, "db-1", &format!("--from {latest}"), "newer\n");
+    assert_restores(a, "db-1", &format!("--from {}", latest_backup(a)), "newer\n");
     installation.move_orders();
     expect_backed_up(&installation.cluster.a);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_database_fails_over_during_an_upgrade_and_returns_to_an_older_backup() {
+    let (older, newer) = older_and_newer();
+    let mut installation = Installation::build(&older);
+    let before_backup = Timestamp::now();
+    installation.cluster.a.run("backup create");
+    let backup = latest_backup(&installation.cluster.a);
+    installation.install_on("a", &newer);
+    installation.install_on("c", &newer);
+
+    // The database's node fails while it still has the older release, and later returns with it.
+    let Installation { cluster, orders, hosts, .. } = &mut installation;
+    let volume = cluster.a.field(&format!("pvc/{ORDERS_CLAIM}"), ".spec.volumeName");
+    let row_after_backup = orders.last_row_on("b");
+    let before_sync = Timestamp::now().to_string();
+    let standby = wait_for_sync(&cluster.a, ORDERS_CLAIM);
+    kill_daemon_and_pods(&mut cluster.b);
+    cluster.a.run("node off b");
+    assert_contains(&output_of(&cluster.a, "restore orders --yes"), "standby copy");
+    orders.assert_promoted(&cluster.a, &standby, "b", &before_sync);
+    let last_row = orders.last_row_on("b");
+    cluster.b.up();
+    until("node b sets its volume aside", || cluster.holders(&volume) == [&standby]);
+    wait_for_output(&cluster.b, "volume ls", &format!("{volume}-superseded-0"));
+
+    cluster.b.stop_with("stop");
+    hosts[1].install(&newer);
+    cluster.b.up();
+    healthy_leader(&cluster.a);
+    orders.assert_promoted(&cluster.a, &standby, "b", &before_sync);
+    assert_eq!(orders.last_row_on("b"), last_row, "a pod ran on the old data");
+
+    cluster.a.run(&format!("restore orders --from {backup} --yes"));
+    orders.assert_restored(&cluster.a, &standby, before_backup);
+    let rows = cluster.a.shell("orders-0", r#"psql -qtAh 127.0.0.1 -U postgres -c "select id from rows""#);
+    assert!(rows.lines().all(|row| row != row_after_backup), "the database was not restored");
+    wait_for_sync(&cluster.a, ORDERS_CLAIM);
+    expect_backed_up(&cluster.a);
 }
