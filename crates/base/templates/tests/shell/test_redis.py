@@ -196,7 +196,7 @@ def test_new_sentinel_follows_the_service(pod, recorded, primary):
     ((10, 0), (10, 1), [waiting(10, 1), waiting(10, 1)], (11, 1)),
     (None, (0, 0), [waiting(1, 2), waiting(1, 2)], (2, 2)),
     ((3, 0), (0, 0), [], (4, 0)),
-], ids=["current", "ahead-of-the-service", "missed-an-election", "peer-is-new", "restored", "restored-with-a-new-volume",
+], ids=["current", "ahead-of-the-service", "missed-an-election", "peer-is-new", "restored", "restored-with-new-volume",
         "restored-and-late", "another-history", "new-service", "alone"])
 def test_primary_is_that_of_the_last_election_on_the_volumes(pod, recorded, saved, others, expected):
     join(pod, recorded, saved, others)
