@@ -178,7 +178,7 @@ kind: ConfigMap
 metadata:
   name: redis-scripts
   labels:
-    stead.dev/checksum: sha-c8959b319fc0
+    stead.dev/checksum: sha-00a5ac57662e
     app.kubernetes.io/name: redis
     app.kubernetes.io/instance: redis
     app.kubernetes.io/component: database
@@ -316,32 +316,43 @@ data:
     # Sets `view` for a Sentinel whose view $1 is older than the Service's $2. If no other has seen that election either,
     # the volumes were restored. The Service may then select a server that was down when they were copied
     catch_up() {
-      local pod title saved unknown
+      local pod reply copied unknown winner highest
       while :; do
-        saved=("$1") unknown=''
+        copied=("$1") unknown=''
         for pod in $(other_pods); do
-          if view=$(running_view "$pod"); then
-            view=$(latest "$1" "$2" "$view")
+          if reply=$(running_view "$pod"); then
+            view=$(latest "$1" "$2" "$reply")
             return
-          elif title=$(remote "$pod" -p 6382 config get proc-title-template); then
-            saved+=("${title##*$'\n'}")
+          elif reply=$(remote "$pod" -p 6382 config get proc-title-template); then
+            copied+=("${reply##*$'\n'}")
           elif ! remote "$pod" -p 6380 ping > /dev/null; then  # Its volume is not empty
             unknown+=" $pod"
           fi
         done
         [ -n "$unknown" ] || break
-        echo "waiting: these servers may know a later primary but do not respond:$unknown"
+        echo "waiting: these servers may know a later primary but do not respond:$unknown;" \
+          "if one cannot start, delete its PVC and its pod, which gives up the writes that only it has"
         sleep 0.5
       done
-      # A new epoch makes the Service follow
-      view=$(latest "$2" "${saved[@]}") title=$(latest "${saved[@]}")
-      view="$((${view% *} + 1)) ${title#* }"
+      winner=$(latest "${copied[@]}") highest=$(latest "$2" "${copied[@]}")
+      view="$((${highest% *} + 1)) ${winner#* }"  # A new epoch makes the Service follow
+    }
+    # Prints the Sentinel's state. If a server with data has lost it, any election is later than its own
+    sentinel_state() {
+      if grep -Iqs '^sentinel monitor ' /data/sentinel.conf; then
+        cat /data/sentinel.conf
+      elif [[ -e /data/appendonlydir && ! -e /data/empty ]]; then
+        echo "sentinel monitor $NAME $(< /run/redis/primary).${domain:?} 6379 1"
+        echo "sentinel config-epoch $NAME -1"
+      else
+        return 1
+      fi
     }
     follow_election() {
-      local recorded epoch saved view
-      saved=$(grep -Is '^sentinel monitor ' /data/sentinel.conf | sed 's/^[^ ]* [^ ]* [^ ]* \([^.]*\).*/\1/' | grep .) ||
-        return 0
-      epoch=$(sed -n 's/^sentinel config-epoch [^ ]* //p' /data/sentinel.conf)
+      local state recorded epoch saved view
+      state=$(sentinel_state) || return 0
+      saved=$(sed -n 's/^sentinel monitor [^ ]* \([^.]*\).*/\1/p' <<< "$state")
+      epoch=$(sed -n 's/^sentinel config-epoch [^ ]* //p' <<< "$state")
       recorded=$(< /run/redis/recorded) view="${epoch:=0} $saved"
       if [[ $view != "$recorded" && (${recorded% *} -lt 0 || ${recorded% *} -ge $epoch) ]]; then
         { listener 6382; acl_users -@all; } > /run/redis/election.conf
@@ -349,7 +360,7 @@ data:
         catch_up "$view" "$recorded"
         sed -e "/^sentinel monitor /s/ $saved\./ ${view#* }./" -e "/^sentinel known-replica /s/ ${view#* }\./ $saved./" \
           -e '/^sentinel config-epoch /d' -e "/^sentinel monitor /a sentinel config-epoch $NAME ${view% *}" \
-          /data/sentinel.conf > /data/sentinel.new
+          <<< "$state" > /data/sentinel.new
         sync /data/sentinel.new
         mv /data/sentinel.new /data/sentinel.conf
         echo "${view#* } is the primary (election ${view% *})"

@@ -53,8 +53,7 @@ def guard(pod, *others):
 
 
 def test_server_with_data_starts_without_the_others(pod):
-    pod.write("data/appendonlydir/appendonly.aof.manifest")
-    guard(pod, ABSENT, ABSENT)
+    join(pod, (9, 1), (9, 1), [ABSENT, ABSENT])
     assert (pod.status, pod.has("data/empty")) == (0, False)
 
 
@@ -168,21 +167,43 @@ def waiting(epoch, primary):
     return {"-p 6382 config get proc-title-template": f"proc-title-template\n{epoch} db-{primary}\n"}
 
 
-def join(pod, recorded, saved, others):
-    """Runs both init containers of a server with data. Views are pairs of an epoch and the primary's ordinal."""
+def run_init_containers(pod, recorded, others):
+    """Views, such as `recorded`, are pairs of an epoch and the primary's ordinal."""
     write_service(pod, recorded and f"db-{recorded[1]}", recorded and recorded[0])
-    pod.write("data/appendonlydir/appendonly.aof.manifest")
-    if saved:
-        pod.write("data/sentinel.conf", sentinel_state(*saved))
     pod.run("join.sh", shell="sh")
     pod.stubs = STUBS
     run(pod, "guard.sh", [ABSENT, *others])
 
 
+def join(pod, recorded, saved, others):
+    """Starts a server with data."""
+    pod.write("data/appendonlydir/appendonly.aof.manifest")
+    if saved:
+        pod.write("data/sentinel.conf", sentinel_state(*saved))
+    run_init_containers(pod, recorded, others)
+
+
 @pytest.mark.parametrize(("recorded", "primary"), [(None, "db-0"), ((3, 2), "db-2")])
 def test_new_sentinel_follows_the_service(pod, recorded, primary):
-    join(pod, recorded, None, [ABSENT, ABSENT])
+    run_init_containers(pod, recorded, [EMPTY, EMPTY])
     assert (pod.status, pod.read("run/redis/primary")) == (0, primary)
+
+
+@pytest.mark.parametrize("state", [None, "\0" * 100], ids=["missing", "damaged"])
+@pytest.mark.parametrize(("recorded", "others", "expected"), [
+    ((12, 0), [waiting(10, 1), waiting(9, 0)], (13, 1)),
+    ((12, 2), [ABSENT, running(12, 2)], (12, 2)),
+    ((12, 2), [waiting(-1, 2), waiting(-1, 2)], (13, 2)),
+    (None, [], (0, 0)),
+], ids=["restored", "peer-runs", "all-lost", "alone"])
+def test_server_without_its_record_asks_the_others(pod, state, recorded, others, expected):
+    if state:
+        pod.write("data/sentinel.conf", state)
+    join(pod, recorded, None, others)
+    epoch, primary = expected
+    assert (pod.status, pod.read("run/redis/primary")) == (0, f"db-{primary}")
+    assert pod.read("data/sentinel.conf").splitlines() == [
+        f"sentinel monitor db db-{primary}.db-pods.shop.svc 6379 1", f"sentinel config-epoch db {epoch}"]
 
 
 @pytest.mark.parametrize(("recorded", "saved", "others", "expected"), [
@@ -208,7 +229,7 @@ def test_primary_is_that_of_the_last_election_on_the_volumes(pod, recorded, save
 def test_restored_server_waits_for_one_that_may_know_a_later_election(pod, recorded):
     join(pod, recorded, (0, 0), [waiting(0, 0), ABSENT])
     assert (pod.status, pod.read("data/sentinel.conf")) == (WAITING, sentinel_state(0, 0))
-    assert "do not respond: db-2" in pod.output
+    assert "do not respond: db-2; if one cannot start, delete its PVC" in pod.output
 
 
 @pytest.mark.parametrize(("selected", "election", "is_routed"), [
