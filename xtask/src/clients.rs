@@ -94,9 +94,6 @@ pub(crate) fn ensure_others(tools: &Path) -> Result<()> {
     if cfg!(not(target_arch = "x86_64")) {
         return Ok(());
     }
-    if conda_forge::is_available() {
-        conda_forge::install(KUBERNETES_SERVER, &clients.join("kubernetes"))?;
-    }
     let python = clients.join("python/bin/python");
     let traefik = clients.join("traefik");
     install_once(&traefik, TRAEFIK, |dir| {
@@ -104,6 +101,14 @@ pub(crate) fn ensure_others(tools: &Path) -> Result<()> {
         shell::run(pip(&python).args(install).arg(dir))
     })?;
     link(&traefik.join("bin/traefik"), &bin.join("traefik"))?;
+    Ok(())
+}
+
+/// Fetches kube-apiserver into `kubernetes/`, where conda-forge has it.
+pub(crate) fn ensure_kube_apiserver(tools: &Path) -> Result<()> {
+    if cfg!(target_arch = "x86_64") && conda_forge::is_available() {
+        conda_forge::install(KUBERNETES_SERVER, &tools.join("clients/kubernetes"))?;
+    }
     Ok(())
 }
 

@@ -20,10 +20,10 @@ pub(crate) struct Args {
     /// Build and run only this crate's tests of the full tier
     #[arg(long = "package", short, value_name = "CRATE")]
     packages: Vec<String>,
-    /// Add the large cases, most end-to-end tests, the manual, the packages and the demo
+    /// Add the large cases, the main end-to-end tests, the manual, the packages and the demo
     #[arg(long, group = "tier")]
     full: bool,
-    /// Like --full, plus the slowest tests, upgrades, fuzzing, soak, arm64, macOS and advisories
+    /// Like --full, plus the slower tests, upgrades, systemd, fuzzing, soak, arm64, macOS and advisories
     #[arg(long, group = "tier")]
     nightly: bool,
     /// Omit the default tier, because it has run already

@@ -42,7 +42,6 @@ pub(super) fn all(session: &Session) -> Vec<Check> {
         check(Tier::Full, "doctests", 60, None, run_doctests),
         check(Tier::Full, "book", 10, docs::book::skip_reason(), |_| docs::book::build()),
         check(Tier::Full, "packages", 120, unprivileged, |it| try_packages(it, "here")),
-        check(Tier::Full, "systemd", 360, no_guest, |it| try_packages(it, "reboot")),
         check(Tier::Nightly, "advisories", 30, deny::skip_reason(), |it| deny::check_advisories(&it.runner)),
         check(Tier::Nightly, "macOS client", 300, macos::skip_reason(), |it| macos::check(&it.runner)),
         check(Tier::Nightly, "demo in a VM", 400, no_images, |it| run_demo(it, true)),
@@ -50,6 +49,7 @@ pub(super) fn all(session: &Session) -> Vec<Check> {
             it.runner.run(xtask().args(["fuzz", "--seconds=60"]))
         }),
         check(Tier::Nightly, "container image", 600, unprivileged, |it| try_packages(it, "podman")),
+        check(Tier::Nightly, "systemd", 480, no_guest, |it| try_packages(it, "reboot")),
         check(Tier::Nightly, "crowded host", 600, no_guest, |it| try_packages(it, "crowded")),
         check(Tier::Nightly, "upgrade", 1800, unprivileged, |it| run_with_program(it, &["upgrade"])),
         check(Tier::Nightly, "instructions", 2100, unprivileged, |it| {

@@ -47,8 +47,8 @@ const DEFAULT_PACKAGES: [Requirement; 10] = [
 const FULL_PACKAGES: [Requirement; 6] =
     [SSH, setup::XZ, setup::SYSCTL, setup::WIREFILTER, setup::SHELLCHECK, package::RPMBUILD];
 const DEFAULT_IMAGES: [&str; 3] = ["busybox", "myapp", "postgres"];
-const FULL_IMAGES: [&str; 8] =
-    ["curl", "etcd", "kafka", "mirrored-coreos-etcd", "prometheus", "redis", "timescaledb-ha", "traefik"];
+const FULL_IMAGES: [&str; 7] =
+    ["curl", "etcd", "mirrored-coreos-etcd", "prometheus", "redis", "timescaledb-ha", "traefik"];
 /// The `on_demand` images of the nightly tier, which has all others too.
 const NIGHTLY_IMAGES: [&str; 2] = ["argocd", "gitea"];
 
@@ -143,7 +143,7 @@ pub(crate) fn run(&Args { scope }: &Args) -> Result<()> {
     });
     if scope == Scope::Nightly {
         outcomes.extend([kernel::ensure_nightly(&tools), clients::ensure_java(&tools)]);
-        outcomes.push(clients::ensure_librdkafka(&tools));
+        outcomes.extend([clients::ensure_librdkafka(&tools), clients::ensure_kube_apiserver(&tools)]);
         outcomes.push(setup::unpack("nginx", "a test compares Ingresses with it", &tools).map(drop));
         outcomes.push(images::ensure(&NIGHTLY_IMAGES, &target_dir().join("images")).map(drop));
     }

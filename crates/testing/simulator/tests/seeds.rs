@@ -5,7 +5,7 @@ use std::ops::Range;
 use simulator::{RunLength, Sabotage, simulate, simulate_broken};
 
 /// The number of seeds in the full tier.
-const FULL_TIER_SEEDS: u64 = 20;
+const FULL_TIER_SEEDS: u64 = 5;
 /// The number of seeds in the nightly tier. Use `cargo xtask simulate --seeds N` for more.
 const SEEDS: u64 = 60;
 
@@ -43,7 +43,7 @@ fn a_seed_reproduces_a_run_exactly() {
 }
 
 #[test]
-fn full_size_a_seed_reproduces_a_run_exactly() {
+fn nightly_a_seed_reproduces_a_run_exactly() {
     check_reproducible(2);
     check_reproducible(3);
 }

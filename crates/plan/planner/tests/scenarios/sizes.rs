@@ -1,6 +1,6 @@
 //! Runs slow property tests in two sizes.
 
-/// Like `proptest!` with a number of cases and a seed. The module `full_size` runs all cases, in the full tier, and the
+/// Like `proptest!` with a number of cases and a seed. The module `full_size` runs all cases, in a later tier, and the
 /// module `small` runs the first twentieth of them.
 macro_rules! proptest_in_two_sizes {
     (cases: $cases:expr, seed: $seed:expr; $($tests:tt)*) => {
