@@ -66,6 +66,15 @@ fn recreated_set_gets_its_former_volume_unless_it_has_copies_of_its_own() {
 }
 
 #[test]
+fn former_volume_stays_the_default_after_another_restore_has_read_it() {
+    let recreated = [Deploy(Queue, "a"), BackUp, Settle, Write(2), Recreate(Queue, "b"), Write(2)];
+    let restore = [RestoreNewest(Queue), Write(2)];
+    let report = check(&[&recreated[..], &restore, &restore, &[Undo(Queue), Settle], &restore].concat());
+    assert_eq!(restores(&report), ["Completed"; 4], "\n{report}");
+    assert!(report.chosen.iter().all(|copy| is_volume(copy) && *copy == report.chosen[0]), "\n{report}");
+}
+
+#[test]
 fn volume_that_was_never_captured_does_not_outrank_a_later_snapshot() {
     let recreate = [Write(2), Recreate(Queue, "a"), Write(2)];
     let snapshot = [Snapshot(Queue), Settle];

@@ -85,12 +85,13 @@ impl Tip {
         let mut later_forks =
             self.version.lineage.0.iter().filter(|fork| !copy.version.lineage.0.contains(fork));
         let next_fork = later_forks.next();
-        Some(if own.includes(theirs) {
+        let is_source = next_fork.is_some_and(|fork| fork.from == copy.version.time);
+        // Each restore that reads a deleted volume captures it again, although its data stays the same.
+        Some(if own.includes(theirs) || (is_source && copy.role == Role::Trash) {
             Kinship::Ancestor
         } else if own.includes(&capture(theirs)) {
             // Pods wrote to the copy after that capture, so only the fork shows from which of the two data continued.
-            let is_source = next_fork.is_none_or(|fork| fork.from == copy.version.time);
-            if is_source { Kinship::Ancestor } else { Kinship::Discarded }
+            if is_source || next_fork.is_none() { Kinship::Ancestor } else { Kinship::Discarded }
         } else if own.follows(theirs)
             || self.version.time != Timestamp::MAX
             || (next_fork.is_some() && self.has_continued_without(copy))
