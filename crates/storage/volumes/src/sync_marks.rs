@@ -8,7 +8,6 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde::Deserialize;
 use storage_plan::file_access::databases::{Databases, FileType};
 use storage_plan::placement::reverts::{SentMarks, SyncMark, SyncMarks};
 
@@ -19,6 +18,8 @@ use crate::stored::{self, Stored};
 use crate::{Replica, VolumeError, Volumes, sector_file, tree_size};
 
 const SENT_PREFIX: &str = "synced-to.";
+/// The link with the size of a volume at its last mark, in kibibytes.
+const SIZE: &str = "synced-size";
 pub(crate) const RECEIVED: &str = "synced.json";
 /// The number of top-level entries that a mark considers.
 const SAMPLE_SIZE: usize = 256;
@@ -28,19 +29,6 @@ const ANY_TIME: u64 = u64::MAX - 1;
 const SPOOL: u64 = u64::MAX;
 /// The age up to which a file or a volume is recent.
 const RECENT: Duration = Duration::from_hours(1);
-
-/// The state of a volume at a mark.
-#[derive(Clone, Copy)]
-pub(crate) struct Contents {
-    /// The creation time of the newest top-level entry.
-    newest: Option<u64>,
-    /// The size in kibibytes, unless it is unknown.
-    kib: Option<u64>,
-}
-
-/// The target of a link: the fields of a [`SyncMark`] and of [`Contents`]. Older releases wrote no size.
-#[derive(Deserialize)]
-struct Link(u64, i64, Option<u64>, #[serde(default)] Option<u64>);
 
 impl Volumes {
     /// Sets the size for the next marks of a volume, which then need no scan of their own.
@@ -66,8 +54,11 @@ impl Volumes {
             (false, false) => ANY_TIME,
         };
         let newest = sample.iter().map(creation_time).max();
-        let kib = self.table.synced_sizes.lock().get(name).map(|bytes| bytes >> 10);
-        write(&dir, &format!("{SENT_PREFIX}{target}"), mark, Contents { newest, kib })
+        let size = self.table.synced_sizes.lock().get(name).map(|bytes| bytes >> 10);
+        if let Some(kib) = size.filter(|_| size != synced_size(&dir)) {
+            stored::write_link(&dir.join(SIZE), &kib.to_string())?;
+        }
+        write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
     }
 
     /// Returns the intact marks. `replaced` has the directories of the data that restores replaced. Mounts nothing.
@@ -88,7 +79,7 @@ impl Volumes {
         let has_lost_data = link
             .transpose()?
             .and_then(Stored::intact)
-            .is_some_and(|(_, before)| before.newest != Some(SPOOL) && !is_rebuilt(&dir, before));
+            .is_some_and(|(_, newest)| newest != Some(SPOOL) && !is_rebuilt(&dir));
         Ok(SyncMarks {
             sent,
             has_lost_data,
@@ -119,7 +110,7 @@ fn sent_marks(dir: &Path) -> Result<SentMarks, VolumeError> {
     let mut marks = SentMarks::new();
     for link in entries_if_exists(dir)? {
         if let Some(target) = link.strip_prefix(SENT_PREFIX)
-            && let Stored::Intact((mark, Contents { newest, .. })) = read_link_mark(&dir.join(&link))?
+            && let Stored::Intact((mark, newest)) = read_link_mark(&dir.join(&link))?
         {
             marks.insert(target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(dir, newest))));
         }
@@ -136,11 +127,15 @@ fn is_emptied(dir: &Path, newest: u64) -> bool {
 }
 
 /// Returns whether an emptied volume has at least half of its size again. A new database is never the old one.
-fn is_rebuilt(dir: &Path, before: Contents) -> bool {
+fn is_rebuilt(dir: &Path) -> bool {
     let data = data_dir(dir);
     top_level(dir).is_some_and(|mut entries| entries.next().is_some())
         && !has_database(&data)
-        && before.kib.is_some_and(|kib| tree_size(&data).bytes >> 10 >= kib / 2)
+        && synced_size(dir).is_some_and(|kib| tree_size(&data).bytes >> 10 >= kib / 2)
+}
+
+fn synced_size(dir: &Path) -> Option<u64> {
+    stored::read_link(&dir.join(SIZE), |kib| kib.parse().ok()).ok()?.intact()
 }
 
 /// Returns whether `data`, or a sample of the two levels below it, has a database.
@@ -176,24 +171,21 @@ fn created(entry: &Metadata) -> Option<u64> {
     entry.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }
 
-/// Returns the mark in a link, and the state of its volume at that time.
-pub(crate) fn read_link_mark(link: &Path) -> Result<Stored<(SyncMark, Contents)>, VolumeError> {
+/// Returns the mark in a link, and the creation time of its volume's newest top-level entry at that time.
+pub(crate) fn read_link_mark(link: &Path) -> Result<Stored<(SyncMark, Option<u64>)>, VolumeError> {
     stored::read_link(link, |target| {
-        let Link(generation, time, newest, kib) = serde_json::from_str(target).ok()?;
-        Some((SyncMark { generation, time }, Contents { newest, kib }))
+        let (generation, time, newest) = serde_json::from_str(target).ok()?;
+        Some((SyncMark { generation, time }, newest))
     })
 }
 
-/// The link is short enough to need no data block on a full disk.
-fn write(dir: &Path, name: &str, mark: SyncMark, contents: Contents) -> Result<(), VolumeError> {
+/// Release 0.5 reads only links with these three fields. To it, a volume with any other has been reverted.
+fn write(dir: &Path, name: &str, mark: SyncMark, newest: Option<u64>) -> Result<(), VolumeError> {
     let link = dir.join(name);
     let temporary = dir.join("synced.new");
     // If a leftover cannot be removed, the next call reports that.
     let _ = fs::remove_file(&temporary);
-    let written = symlink(
-        serde_json::json!([mark.generation, mark.time, contents.newest, contents.kib]).to_string(),
-        &temporary,
-    );
+    let written = symlink(serde_json::json!([mark.generation, mark.time, newest]).to_string(), &temporary);
     written.and_then(|()| fs::rename(&temporary, &link)).map_err(VolumeError::io("write", &link))?;
     sync(dir)
 }
@@ -221,8 +213,7 @@ mod tests {
         check(&save, false);
         check(&|| fs::remove_file(data.join("dump")), true);
 
-        write(data.parent().unwrap(), "synced-to.b", mark, Contents { newest: Some(SPOOL), kib: None })
-            .unwrap();
+        write(data.parent().unwrap(), "synced-to.b", mark, Some(SPOOL)).unwrap();
         let marks = volumes.sync_marks("v", &[]).unwrap();
         assert_eq!((marks.sent["b"], marks.has_lost_data), ((mark, true), false));
     }
@@ -239,12 +230,20 @@ mod tests {
             volumes.set_synced_size(name, kib_before << 10);
             volumes.set_sync_mark(name, "b", SyncMark::default()).unwrap();
             let dir = data.parent().unwrap();
-            let (_, contents) = read_link_mark(&dir.join("synced-to.b")).unwrap().intact().unwrap();
             let path = data.join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, vec![7; 60 << 10]).unwrap();
-            assert_eq!(!is_rebuilt(dir, contents), has_lost_data, "{name}");
+            assert_eq!(!is_rebuilt(dir), has_lost_data, "{name}");
         }
+    }
+
+    #[test]
+    fn mark_has_the_format_of_the_previous_release() {
+        let (_dir, volumes) = open();
+        let data = volumes.provision(&spec("v")).unwrap();
+        volumes.set_synced_size("v", 1 << 20);
+        volumes.set_sync_mark("v", "b", SyncMark { generation: 1, time: 2 }).unwrap();
+        assert_eq!(fs::read_link(data.with_file_name("synced-to.b")).unwrap(), Path::new("[1,2,null]"));
     }
 
     #[test]

@@ -87,6 +87,8 @@ impl Installation {
         self.fixture.run_schedules().expect("a run of each schedule");
         wait_for_sync(server, ORDERS_CLAIM);
         assert_eq!(container_runs(server), runs, "restarting {name} restarted a container");
+        let volumes = server.run("volume ls -A");
+        assert!(!volumes.contains("-standby-"), "a standby copy was set aside:\n{volumes}");
     }
 
     /// Moves the database to its standby copy, which the move verifies.
