@@ -27,6 +27,7 @@ use storage_plan::backup::missed::{self, Verdict};
 use storage_plan::failover::takeover::{Promotions, Request, unheard_node};
 use storage_plan::failover::{Decision, Group, Trigger, decide};
 use storage_plan::placement::RECORD_UNREADABLE;
+use storage_plan::restore::hazards::PARTIAL_GROUP;
 use tokio::time::{Instant, sleep};
 
 use crate::volume::ClusterView;
@@ -251,12 +252,12 @@ impl Takeover {
         group: &Group<'_>,
     ) -> Result<()> {
         let verdict = verdict(group);
-        let accept_damage = self.accept_damage || matches!(verdict, Some(Verdict::Newer { .. }));
+        let is_replaced = matches!(verdict, Some(Verdict::Newer { .. }));
         let args = PromoteArgs {
-            accept_damage,
+            accept_damage: self.accept_damage || is_replaced,
             claim: group.claim.to_owned(),
             to: None,
-            accept: Vec::new(),
+            accept: Vec::from_iter(is_replaced.then(|| PARTIAL_GROUP.to_owned())),
             yes: true,
         };
         let session = session(survivor, &view.client, group.namespace);

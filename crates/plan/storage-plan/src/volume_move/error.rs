@@ -81,8 +81,8 @@ pub enum MoveError {
     )]
     StandbysDiffer(String),
     #[error(
-        "the standby copies of the consistency group of pvc/{claim} are from different times: start its node, or accept \
-         that with `stead volume promote {claim} -n {namespace}`"
+        "the standby copies of the consistency group of pvc/{claim} are from different times, so their data may \
+         disagree: start its node, or continue with `stead volume promote {claim} -n {namespace} --accept PartialGroup`"
     )]
     GroupDiffers { namespace: String, claim: String },
     #[error(

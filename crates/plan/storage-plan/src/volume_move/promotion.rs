@@ -20,6 +20,7 @@ use super::{MoveError, MovePhase, MoveWait, MovedVolume, Obstacle, Step, Unit, V
 use crate::copies::CopyName;
 use crate::failover::{Decision, Group, Trigger, decide, stop};
 use crate::placement::{Copies, Location, Placement, Transition, check, home};
+use crate::restore::hazards::PARTIAL_GROUP;
 use crate::standby;
 use crate::volume_move::VolumeMoveExt;
 
@@ -182,9 +183,9 @@ fn try_plan(
         status.sync_time = replicas.sync_time(world, ns, now).map(MicroTime);
         status.awaits_pods = true;
     });
-    // The members have not been synced since they became a group.
+    // The members have not been synced since they became a group, or only by release 0.5.
     if !replicas.is_one_instant() {
-        if is_automatic(current, &unit) {
+        if !current.spec.accept.iter().any(|reason| reason == PARTIAL_GROUP) {
             return Err(MoveError::GroupDiffers { namespace: ns.to_owned(), claim: claim.clone() });
         }
         let text =

@@ -183,6 +183,7 @@ async fn promote_unless(session: &Session, args: &PromoteArgs, newer: Option<Haz
         promote: true,
         to_node: args.to.clone(),
         accept_damage: args.accept_damage,
+        accept: args.accept.clone(),
         ..VolumeMoveSpec::default()
     };
     let world = session.world(&["Pod", "StatefulSet"]).await?;

@@ -90,12 +90,15 @@ fn only_a_user_promotes_a_replica_with_a_damaged_record() {
 }
 
 #[test]
-fn only_a_user_promotes_members_that_were_never_synced_together() {
+fn members_that_were_never_synced_together_are_promoted_only_if_that_is_accepted() {
     let replicas = [(CLAIM, "b", replica(97, None, None)), (UPLOADS, "b", replica(80, None, None))];
     let mut cluster = group(&[]);
-    let message = promote(&mut cluster, AUTOMATIC, None, &replicas).message;
-    assert!(message.contains("are from different times"), "{message}");
-    assert_eq!(promote(&mut cluster, "m", None, &replicas).volumes.len(), 2);
+    for name in [AUTOMATIC, "m"] {
+        let message = promote(&mut cluster, name, None, &replicas).message;
+        assert!(message.ends_with(&format!("{CLAIM} -n ns --accept PartialGroup`")), "{message}");
+    }
+    cluster.put("VolumeMove", "accepted", json!({"spec": {"accept": ["PartialGroup"]}}));
+    assert_eq!(promote(&mut cluster, "accepted", None, &replicas).volumes.len(), 2);
 }
 
 #[test]
