@@ -47,6 +47,13 @@ fn belongs_to(object: &Value, database: &Value) -> bool {
     IDENTITY_LABELS.iter().all(|key| object.label(key).is_some() && object.label(key) == database.label(key))
 }
 
+/// Returns whether a key of an object is a script of a database among `workloads`. The pod templates of its companions
+/// do not depend on the scripts' release.
+pub(super) fn is_script(object: &Value, key: &str, workloads: &[Value]) -> bool {
+    let is_program = key.rsplit_once('.').is_some_and(|(_, ending)| matches!(ending, "py" | "sh" | "sql"));
+    is_program && workloads.iter().any(|set| is_database(set) && belongs_to(object, set))
+}
+
 /// Returns whether the object records the roles of the servers of a database among `objects`. With data from another
 /// time, it could elect a server that lacks commits.
 pub fn is_role_record(object: &Value, objects: &[Value]) -> bool {

@@ -284,6 +284,33 @@ fn a_shared_object_keeps_the_keys_of_other_workloads() {
 }
 
 #[test]
+fn scripts_that_a_generated_database_shares_with_its_archive_are_reverted_without_a_hazard() {
+    let labels = json!({"app.kubernetes.io/name": "postgres", "app.kubernetes.io/instance": "db"});
+    let mut sets = ["db", "db-archive"].map(|name| set(name, name));
+    for set in &mut sets {
+        set["metadata"]["labels"] = labels.clone();
+        set["spec"]["template"]["spec"]["volumes"] =
+            json!([{"name": "v", "configMap": {"name": "db-archive"}}]);
+    }
+    sets[0]["metadata"]["annotations"] = json!({apimachinery::annotations::CONNECT: ""});
+    let mut restore = Restore::default();
+    restore.metadata.namespace = Some("ns".into());
+    let reverter =
+        Reverter::new(&world_of(&sets), &restore, &Selected { objects: &sets[..1], claims: [].into() });
+    let map = |script: &str, url: &str| {
+        let mut map = object("ConfigMap", "db-archive", &Value::Null);
+        map["metadata"]["labels"] = labels.clone();
+        map["data"] = json!({"agent.py": script, "stead-archive-url": url});
+        map
+    };
+
+    let outcome = reverter.revert(&map("new", "a"), &map("old", "a"));
+    assert_eq!((outcome.reverted, outcome.hazard), (Some(map("old", "a")), None));
+    let hazard = reverter.revert(&map("new", "b"), &map("old", "a")).hazard.unwrap();
+    assert!(hazard.message.ends_with("statefulset/db-archive: stead-archive-url"), "{hazard:?}");
+}
+
+#[test]
 fn key_of_a_ceiling_is_neither_reverted_nor_a_change() {
     let map = |value: Option<&str>| {
         let mut map = object("ConfigMap", "scripts", &Value::Null);

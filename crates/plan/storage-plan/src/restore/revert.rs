@@ -15,6 +15,7 @@ use super::Restore;
 use super::adapt::{CLAIM, is_built_in, is_helm_revision, pod_spec};
 use super::certificates::is_issued;
 use super::check::Selected;
+use super::generated::is_script;
 use super::hazards::{self, Hazard, SHARED_OBJECT};
 use super::selection::mounted_claims;
 use crate::backup::ceiling::logs;
@@ -155,6 +156,8 @@ impl Reverter {
                 if is_shared && (is_new || is_foreign) {
                     data.insert(key.clone(), value.clone());
                     kept.push(key.as_str());
+                } else if is_script(live, key, &self.own) {
+                    // It goes back together with the pod template.
                 } else if is_shared {
                     shared.push(key.as_str());
                 } else if is_new {
