@@ -206,7 +206,7 @@ fn init_logging() {
 
 /// Checks that the locked data directory is complete, and records its disks for the next start.
 fn prepare_data_dir(up: &Up, instance: &Instance) -> Result<()> {
-    instance.reject_incomplete_restore()?;
+    instance.reject_incomplete()?;
     if up.in_background {
         log_rotation::start(instance.previous_log()).context("cannot start the log rotation")?;
     }

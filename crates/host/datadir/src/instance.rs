@@ -63,10 +63,13 @@ const FILES: &[&str] = &[
     STATE_JOURNAL,
     STORE,
     RESTORE_MARKER,
+    PURGE_MARKER,
 ];
 const LOCK: &str = "lock";
 /// Marker file that exists during a restore. If it remains, the data directory is incomplete.
 const RESTORE_MARKER: &str = "restoring";
+/// Marker file that exists during a purge. If it remains, any volume may lack some of its files.
+const PURGE_MARKER: &str = "purging";
 /// The prefix of the generated backup passwords. A purge keeps them, because the backups outlive the data directory.
 const BACKUP_PASSWORD: &str = "backup-password";
 /// The runtime directory, which a reboot clears.
@@ -178,6 +181,11 @@ impl Instance {
         if files::exists(&marker)? {
             let cleared = File::create(&marker).and_then(|file| file.sync_all());
             cleared.with_context(|| format!("cannot write {}", marker.display()))?;
+        }
+        // A disk without room for the marker must still be freed.
+        if File::create(self.dir.join(PURGE_MARKER)).is_ok() {
+            let synced = File::open(&self.dir).and_then(|dir| dir.sync_all());
+            synced.with_context(|| format!("cannot sync {}", self.dir.display()))?;
         }
         let volumes_dir = self.dir.join("volumes");
         if volumes_dir.is_dir() {

@@ -136,7 +136,7 @@ impl Target {
         self.has_etcd_ports = needs_etcd && is_shared;
         let results = [
             data_disk::check(&instance.dir),
-            instance.reject_incomplete_restore(),
+            instance.reject_incomplete(),
             if is_worker { Ok(()) } else { check_audit_log(settings) },
             lost_keys::check(instance, false).map(drop),
             // A running stead may have another PATH.

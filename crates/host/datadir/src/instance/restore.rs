@@ -1,4 +1,4 @@
-//! The marker that keeps stead from starting on a partly restored data directory.
+//! The markers that keep stead from starting on a data directory that is partly restored or removed.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -9,12 +9,20 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use nix::fcntl::Flock;
 
-use super::{FILES, Instance, LOCK, RESTORE_MARKER, SUBDIRS};
+use super::{FILES, Instance, LOCK, PURGE_MARKER, RESTORE_MARKER, SUBDIRS};
 use crate::{data_disk, files};
 
 impl Instance {
-    /// Fails if a restore into this directory was interrupted.
-    pub fn reject_incomplete_restore(&self) -> Result<()> {
+    /// Fails if a restore or a purge of this directory was interrupted. Its backups would replace the complete ones.
+    pub fn reject_incomplete(&self) -> Result<()> {
+        if files::exists(&self.dir.join(PURGE_MARKER))? {
+            bail!(
+                "a purge of {} was interrupted, and has deleted a part of the data: copy what you still need from \
+                 its directory `volumes`, and {}",
+                self.dir.display(),
+                self.purge_advice()
+            );
+        }
         if !files::exists(&self.dir.join(RESTORE_MARKER))? {
             return Ok(());
         }
@@ -95,7 +103,7 @@ mod tests {
         std::fs::write(instance.state(), "half of the objects").unwrap();
         std::fs::write(Instance::backup_password(&dir), "swordfish").unwrap();
         drop(lock);
-        let message = instance.reject_incomplete_restore().unwrap_err().to_string();
+        let message = instance.reject_incomplete().unwrap_err().to_string();
         assert!(message.contains("was interrupted: run it again"), "{message}");
         assert!(
             message.contains("--purge --data-dir ") && message.contains("permanently deletes"),
@@ -105,14 +113,12 @@ mod tests {
         let volume = dir.join("volumes/pvc-1");
         std::fs::create_dir_all(&volume).unwrap();
         drop(Instance::begin_restore(&dir, "a").unwrap());
-        assert!(
-            volume.exists() && !instance.state().exists() && instance.reject_incomplete_restore().is_err()
-        );
+        assert!(volume.exists() && !instance.state().exists() && instance.reject_incomplete().is_err());
         std::fs::write(instance.state(), "half of the objects").unwrap();
         let (instance, _lock) = Instance::begin_restore(&dir, "b").unwrap();
         assert!(!volume.exists() && !instance.state().exists());
         instance.end_restore().unwrap();
-        instance.reject_incomplete_restore().unwrap();
+        instance.reject_incomplete().unwrap();
         let message = Instance::begin_restore(&dir, "b").err().unwrap().to_string();
         assert!(message.contains("is not empty") && message.contains("never overwrites data"), "{message}");
         assert!(!message.contains("--purge"), "{message}");
@@ -121,12 +127,30 @@ mod tests {
     }
 
     #[test]
+    fn interrupted_purge_prevents_a_start_and_a_restore_until_it_is_repeated() {
+        let home = tempfile::tempdir().unwrap();
+        let instance = Instance::open(&home.path().join("stead")).unwrap();
+        std::fs::write(instance.state(), "objects").unwrap();
+        // A purge stops at a table of disks that it cannot read.
+        let table = instance.dir.join("volumes/.disks.json");
+        std::fs::create_dir(&table).unwrap();
+        instance.purge().unwrap_err();
+        std::fs::remove_dir(&table).unwrap();
+
+        let message = instance.reject_incomplete().unwrap_err().to_string();
+        assert!(message.starts_with("a purge of "), "{message}");
+        assert!(Instance::begin_restore(&instance.dir, "a").is_err() && instance.state().exists());
+        instance.purge().unwrap();
+        assert!(!instance.dir.exists());
+    }
+
+    #[test]
     fn unreadable_marker_prevents_a_start_and_keeps_the_restored_volumes() {
         let home = tempfile::tempdir().unwrap();
         let instance = Instance::open(home.path()).unwrap();
         let (marker, volume) = (instance.dir.join(RESTORE_MARKER), instance.dir.join("volumes/pvc-1"));
         std::os::unix::fs::symlink(&marker, &marker).unwrap();
-        instance.reject_incomplete_restore().unwrap_err();
+        instance.reject_incomplete().unwrap_err();
         std::fs::remove_file(&marker).unwrap();
         std::fs::create_dir(&marker).unwrap();
         std::fs::create_dir(&volume).unwrap();
