@@ -18,6 +18,7 @@ use plan_core::storage::inventory::bound_claim;
 use planner::fencing::LeaseObservations;
 use serde_json::json;
 use storage_plan::placement::home;
+use storage_plan::restore::hazards::PARTIAL_GROUP;
 use storage_plan::standby;
 use storage_plan::volume_move::{VolumeMoveSpec, moves_of};
 
@@ -133,7 +134,8 @@ impl<'w> Forecast<'w> {
                 });
                 let Some((claim, _)) = lost else { continue };
                 let claim_name = name(&claim.metadata).to_owned();
-                let spec = VolumeMoveSpec { claim_name, promote: true, ..VolumeMoveSpec::default() };
+                let accept = vec![PARTIAL_GROUP.to_owned()];
+                let spec = VolumeMoveSpec { claim_name, promote: true, accept, ..VolumeMoveSpec::default() };
                 simulation.create(spec.manifest(&workload.subject.namespace));
             }
         }
