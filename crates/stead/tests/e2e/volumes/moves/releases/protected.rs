@@ -87,8 +87,6 @@ impl Installation {
         self.fixture.run_schedules().expect("a run of each schedule");
         wait_for_sync(server, ORDERS_CLAIM);
         assert_eq!(container_runs(server), runs, "restarting {name} restarted a container");
-        let volumes = server.run("volume ls -A");
-        assert!(!volumes.contains("-standby-"), "a standby copy was set aside:\n{volumes}");
     }
 
     /// Moves the database to its standby copy, which the move verifies.
@@ -164,7 +162,10 @@ fn nightly_protection_survives_an_upgrade_and_a_downgrade_under_load() {
     assert_restores(a, "db-0", &format!("--from {snapshot}"), "newer\n");
     assert_restores(a, "db-1", &format!("--from {}", latest_backup(a)), "newer\n");
     installation.move_orders();
-    expect_backed_up(&installation.cluster.a);
+    let a = &installation.cluster.a;
+    expect_backed_up(a);
+    let kept = a.run(r"get pvc -o 'jsonpath={.items[*].metadata.annotations.stead\.dev/kept-copies}'");
+    assert_eq!(kept.trim(), "", "a change of release has set standby copies aside");
 }
 
 #[test]
