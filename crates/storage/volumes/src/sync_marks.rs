@@ -179,7 +179,8 @@ pub(crate) fn read_link_mark(link: &Path) -> Result<Stored<(SyncMark, Option<u64
     })
 }
 
-/// Release 0.5 reads only links with these three fields. To it, a volume with any other has been reverted.
+/// The link is short enough to need no data block on a full disk. It must have exactly these three fields, or release
+/// 0.5 takes the volume for reverted.
 fn write(dir: &Path, name: &str, mark: SyncMark, newest: Option<u64>) -> Result<(), VolumeError> {
     let link = dir.join(name);
     let temporary = dir.join("synced.new");
