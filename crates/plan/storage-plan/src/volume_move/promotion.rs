@@ -183,7 +183,7 @@ fn try_plan(
         status.sync_time = replicas.sync_time(world, ns, now).map(MicroTime);
         status.awaits_pods = true;
     });
-    // The members have not been synced since they became a group, or only by release 0.5.
+    // The members have not been synced together yet.
     if !replicas.is_one_instant() {
         if !current.spec.accept.iter().any(|reason| reason == PARTIAL_GROUP) {
             return Err(MoveError::GroupDiffers { namespace: ns.to_owned(), claim: claim.clone() });

@@ -95,6 +95,7 @@ fn members_that_were_never_synced_together_are_promoted_only_if_that_is_accepted
     let mut cluster = group(&[]);
     for name in [AUTOMATIC, "m"] {
         let message = promote(&mut cluster, name, None, &replicas).message;
+        assert!(message.contains("are from different times"), "{message}");
         assert!(message.ends_with(&format!("{CLAIM} -n ns --accept PartialGroup`")), "{message}");
     }
     cluster.put("VolumeMove", "accepted", json!({"spec": {"accept": ["PartialGroup"]}}));
