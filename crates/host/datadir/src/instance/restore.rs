@@ -17,7 +17,7 @@ impl Instance {
     pub fn reject_incomplete(&self) -> Result<()> {
         if files::exists(&self.dir.join(PURGE_MARKER))? {
             bail!(
-                "a purge of {} was interrupted, and has deleted a part of the data: copy what you still need from \
+                "a purge of {} was interrupted, so the data may be incomplete: copy what you still need from \
                  its directory `volumes`, and {}",
                 self.dir.display(),
                 self.purge_advice()
